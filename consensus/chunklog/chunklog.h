@@ -142,6 +142,8 @@ void chunklog_set_alone(struct chunklog *log, bool is_alone);
 // Returns the first chunk to keep. Before it are the oldest committed segments while the log is larger than
 // `max_bytes`, and those whose newest message is older than `max_age_ms`. INT64_MAX sets no limit on the age.
 uint64_t chunklog_retention_point(const struct chunklog *log, uint64_t max_bytes, int64_t max_age_ms);
+// The same for the committed segments that hold no offset from this one on.
+uint64_t chunklog_retention_point_at(const struct chunklog *log, uint64_t offset);
 // Removes the committed segments that end before chunk `index`. The newest segment always stays.
 void chunklog_expire_before(struct chunklog *log, uint64_t index);
 uint64_t chunklog_first_kept(const struct chunklog *log);  // The first chunk that is not about to be removed.

@@ -42,6 +42,15 @@ uint64_t chunklog_retention_point(const struct chunklog *log, uint64_t max_bytes
     return count > 0 ? log->segments[count].header.first_index : log->status.base.index + 1;
 }
 
+uint64_t chunklog_retention_point_at(const struct chunklog *log, uint64_t offset)
+{
+    uint32_t count = 0;
+    while (can_remove(log, count) && log->segments[count + 1].header.first_offset <= offset) {
+        count++;
+    }
+    return count > 0 ? log->segments[count].header.first_index : log->status.base.index + 1;
+}
+
 void chunklog_expire_before(struct chunklog *log, uint64_t index)
 {
     for (uint32_t i = 0; can_remove(log, i) && log->segments[i + 1].header.first_index <= index; i++) {

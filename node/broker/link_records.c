@@ -117,8 +117,8 @@ static void submit(struct broker *b, struct meta_command *c, broker_done_fn *don
     op_submit(op, c);
 }
 
-void broker_link_put(struct broker *b, const struct broker_link *l, struct broker_link_put how,
-                     broker_done_fn *done, void *ctx)
+static void add_put(struct broker *b, struct meta_command *c, const struct broker_link *l,
+                    const char *component)
 {
     Warren__LinkRecord r = WARREN__LINK_RECORD__INIT;
     r.kind = record_text(l->kind);
@@ -133,29 +133,50 @@ void broker_link_put(struct broker *b, const struct broker_link *l, struct broke
     r.definition = record_text(l->definition);
     r.author = record_text(l->author);
     r.is_author_external = l->is_author_external;
-    const struct meta_path path = path_link(l), state = path_state(l);
+    const struct meta_path path = path_link(l);
     struct buf payload = {0};
     record_merge(&payload, record_find(b, &path), &r.base, RECORD_KNOWN_FIELDS);
-    struct meta_command c;
-    meta_command_init(&c);
-    meta_put(&c, &path, buf_span(&payload), l->version != 0 ? META_IF_VERSION : META_IF_ABSENT, l->version);
-    if (how.component) {
-        const struct meta_path parameter = path_vhost_parameter(l->vhost, how.component, l->name);
-        meta_keep_while(&c, &parameter, false);
-    }
-    if (how.drops_state) {
-        meta_delete(&c, &state, META_IF_ANY, 0);
+    meta_put(c, &path, buf_span(&payload), l->version != 0 ? META_IF_VERSION : META_IF_ABSENT, l->version);
+    if (component) {
+        const struct meta_path parameter = path_vhost_parameter(l->vhost, component, l->name);
+        meta_keep_while(c, &parameter, false);
     }
     buf_deinit(&payload);
+}
+
+void broker_link_put(struct broker *b, const struct broker_link *l, struct broker_link_put how,
+                     broker_done_fn *done, void *ctx)
+{
+    struct meta_command c;
+    meta_command_init(&c);
+    add_put(b, &c, l, how.component);
+    if (how.drops_state) {
+        const struct meta_path state = path_state(l);
+        meta_delete(&c, &state, META_IF_ANY, 0);
+    }
     submit(b, &c, done, ctx);
+}
+
+void broker_link_add_copy(struct broker *b, struct meta_command *c, const struct broker_link *l,
+                          const char *component, struct span state)
+{
+    const struct meta_path vhost = path_vhost(span_str(l->vhost)), path = path_state(l);
+    add_put(b, c, l, component);
+    meta_keep_while(c, &vhost, false);
+    meta_put(c, &path, state, META_IF_ANY, 0);
+}
+
+void broker_link_add_deletion(struct meta_command *c, const struct broker_link *l)
+{
+    const struct meta_path path = path_link(l);
+    meta_delete(c, &path, META_IF_VERSION, l->version);
 }
 
 void broker_link_delete(struct broker *b, const struct broker_link *l, broker_done_fn *done, void *ctx)
 {
-    const struct meta_path path = path_link(l);
     struct meta_command c;
     meta_command_init(&c);
-    meta_delete(&c, &path, META_IF_VERSION, l->version);
+    broker_link_add_deletion(&c, l);
     submit(b, &c, done, ctx);
 }
 

@@ -93,6 +93,7 @@ static void on_change(void *ctx, const struct meta_change *c)
 {
     struct broker *b = ctx;
     const struct meta_path *p = c->path;
+    taps_tell(b, c);
     if (is_named(p, 3, 0, BROKER_UNROUTED_ROOT) || is_named(p, 4, 0, BROKER_UNROUTED_ROOT)) {
         return;
     }
@@ -210,6 +211,7 @@ static void on_loaded(void *ctx, uint64_t index)
 static void on_reset(void *ctx)
 {
     struct broker *b = ctx;
+    taps_tell(b, NULL);
     b->is_resetting = true;
     b->sweep = (struct sweep){0};
     b->generation++;
@@ -236,6 +238,7 @@ struct broker *broker_create(const struct broker_config *config)
     map_init_bytes(&b->records);
     map_init_bytes(&b->links);
     list_init(&b->watchers);
+    list_init(&b->taps);
     nodes_init(b);
     map_init_u64(&b->replicas_by_node);
     map_init_u64(&b->leads_by_node);

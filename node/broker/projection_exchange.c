@@ -194,11 +194,17 @@ static struct span binding_id(uint8_t hash[SHA256_DIGEST_LENGTH], bool is_to_que
     return span_of(hash, BINDING_ID_BYTES);
 }
 
+struct binding *exchange_binding(const struct exchange *x, bool is_to_queue, struct span destination,
+                                 struct span leaf)
+{
+    uint8_t hash[SHA256_DIGEST_LENGTH];
+    return map_get_bytes(&x->by_leaf, binding_id(hash, is_to_queue, destination, leaf));
+}
+
 bool exchange_has_binding(const struct exchange *x, bool is_to_queue, struct span destination,
                           struct span leaf)
 {
-    uint8_t hash[SHA256_DIGEST_LENGTH];
-    return map_get_bytes(&x->by_leaf, binding_id(hash, is_to_queue, destination, leaf)) != NULL;
+    return exchange_binding(x, is_to_queue, destination, leaf) != NULL;
 }
 
 static struct binding *binding_create(struct exchange *x, bool is_to_queue, struct span destination,

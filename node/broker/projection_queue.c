@@ -10,6 +10,7 @@
 #include "node/broker/held_replicas.h"
 #include "node/broker/placement/repair.h"
 #include "node/broker/shared_bytes.h"
+#include "node/broker/vhost_state.h"
 #include "node/queue/policy/policy.h"
 #include "node/queue/queue_driver.h"
 #include <stdlib.h>
@@ -221,6 +222,9 @@ static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
     const struct queue_plan plan = queue_plan_of(q);
     struct queue_settings settings;
     queue_settings_of(q, &settings);
+    const bool is_copy = broker_queue_copy_of(&q->pub) != 0;
+    const int64_t restored_at_ms =
+        is_copy ? q->vhost->record->promoted_at_ms : queue_record_restored_at(b, q->pub.target->group);
     const struct queue_record record = {.vhost = span_str(q->vhost->name),
                                         .name = q->pub.name,
                                         .target = &target,
@@ -229,7 +233,9 @@ static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
                                         .epoch = plan.epoch,
                                         .move_from = plan.move.from,
                                         .move_to = plan.move.to,
-                                        .restored_at_ms = queue_record_restored_at(b, q->pub.target->group),
+                                        .restored_at_ms = restored_at_ms,
+                                        .role = broker_vhost_queue_role(q->vhost),
+                                        .skip_offsets = is_copy ? broker_vhost_status(q->vhost).skip_offsets : 0,
                                         .is_new = is_new};
     queue_driver_changed(b->config.queues, &record);
 }

@@ -31,6 +31,12 @@ static bool is_temporary(const struct op *op)
     return !op->is_durable || op->is_exclusive || op->is_auto_delete;
 }
 
+// It comes from a backup or from a primary, so this cluster's configuration cannot refuse its arguments.
+static bool is_from_elsewhere(const struct op *op)
+{
+    return op->restored_at_ms != 0 || op->copy_of != 0;
+}
+
 // ---- checks ---------------------------------------------------------------------------------------------
 // Each returns false if it has answered the operation.
 
@@ -113,7 +119,7 @@ static bool check_arguments(struct op *op, enum queue_type type)
     }
     struct buf why = {0};
     bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why) &&
-                    (op->restored_at_ms != 0 || broker_placement_tag_check(op->broker, op->arguments, true, &why));
+                    (is_from_elsewhere(op) || broker_placement_tag_check(op->broker, op->arguments, true, &why));
     if (!is_valid) {
         op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s", (int)why.len, (const char *)why.ptr);
     } else if (!policy_check_engine_argument(type, op->is_durable, op->arguments, &why)) {
@@ -441,7 +447,7 @@ static void declare_new(struct op *op, const struct queue *ended)
     }
     const struct queue_traits *traits = queue_type_traits(type);
     if (check_server_name(op, traits) && check_dead_letter_access(op) && check_arguments(op, type) &&
-        check_properties(op, traits) && (op->restored_at_ms != 0 || check_deprecated(op)) && check_level(op, type) &&
+        check_properties(op, traits) && (is_from_elsewhere(op) || check_deprecated(op)) && check_level(op, type) &&
         (ended || op_queue_fits(op))) {
         create(op, type, ended);
     }

@@ -31,6 +31,7 @@ const struct config_default_quota *defaults_find_quota(struct broker *b, struct 
 
 // quotas.c. For a vhost that the same command creates.
 void quota_record_put(struct meta_command *c, const struct broker_quota *q);
+void quota_record_read(const Warren__QuotaRecord *r, struct broker_quota *out);  // The limits and `overflow`.
 
 // policies.c. A command that puts policies must raise their vhost's version behind them.
 void policy_record_put(struct meta_command *c, const char *vhost, const struct broker_policy *p);

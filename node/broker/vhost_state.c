@@ -70,6 +70,15 @@ uint64_t broker_vhost_role_epoch(const struct broker_vhost *v)
     return v && v->record && v->record->state ? v->record->state->role_epoch : 0;
 }
 
+const char *broker_vhost_why_unchangeable(const struct broker_vhost *v)
+{
+    if (broker_vhost_status(v).state == VHOST_STANDBY) {
+        return "the vhost is a standby, so make the change on its primary";
+    }
+    return broker_vhost_is_passive(v) ? "the vhost is passive here, because of the promotion of a standby"
+                                      : NULL;
+}
+
 bool broker_vhost_is_passive(const struct broker_vhost *v)
 {
     const enum vhost_state state = broker_vhost_status(v).state;

@@ -47,6 +47,7 @@ uint64_t
 broker_vhost_role_epoch(const struct broker_vhost *v);  // The epoch at which that last changed, or 0.
 // Whether its contents must stay as they are: no operator changes them, no will is sent, and nothing expires.
 bool broker_vhost_is_passive(const struct broker_vhost *v);
+const char *broker_vhost_why_unchangeable(const struct broker_vhost *v);  // NULL unless it is passive.
 
 // Replaces the status, and creates the vhost if it is absent. RC_CONFLICT unless `next->epoch` is one above
 // the current epoch, so only one of two competing commands succeeds.

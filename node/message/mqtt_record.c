@@ -295,6 +295,15 @@ static bool session_is_valid(struct span payload)
            (r.will.len == 0 || (mqtt_will_read(r.will, &user, &will) && mqtt_topic_fits(will.topic)));
 }
 
+bool mqtt_record_is_valid(enum mqtt_record_kind kind, struct span payload)
+{
+    if (kind == MQTT_SESSIONS) {
+        return payload.len <= META_PAYLOAD_MAX && session_is_valid(payload);
+    }
+    struct mqtt_message m;
+    return mqtt_retained_read(payload, &m) && mqtt_topic_fits(m.topic);
+}
+
 static bool read_pin(struct span payload, struct mqtt_retained_head *out)
 {
     return mqtt_retained_head_read(payload, out) && out->parts_key.len > 0 &&
@@ -329,11 +338,8 @@ bool mqtt_batch_read(struct span bytes, struct mqtt_batch *out)
     }
     for (r = reader_of(out->records); !r.is_bad && reader_left(&r) > 0; out->count++) {
         const struct span payload = reader_str32(&r);
-        struct mqtt_message m;
-        const bool is_valid = out->kind == MQTT_SESSIONS
-                                  ? payload.len <= META_PAYLOAD_MAX && session_is_valid(payload)
-                                  : mqtt_retained_read(payload, &m) && mqtt_topic_fits(m.topic);
-        r.is_bad |= !is_valid || !span_equal(mqtt_record_vhost(payload), out->vhost);
+        r.is_bad |=
+            !mqtt_record_is_valid(out->kind, payload) || !span_equal(mqtt_record_vhost(payload), out->vhost);
     }
     return !r.is_bad;
 }

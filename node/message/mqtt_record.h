@@ -124,6 +124,7 @@ struct mqtt_batch {
 void mqtt_batch_put_head(struct buf *to, const struct mqtt_batch *b);
 // Checks every part of every record, because the node trusts what it finds in the metadata store.
 MUST_USE bool mqtt_batch_read(struct span bytes, struct mqtt_batch *out);
+bool mqtt_record_is_valid(enum mqtt_record_kind kind, struct span payload);  // The same for one record.
 // Appends a record of a batch as it is to be restored at that time, and returns its topic or client id.
 struct span mqtt_batch_restore(const struct mqtt_batch *b, struct span payload, int64_t now_ms,
                                struct buf *to);

@@ -56,6 +56,27 @@ bool access_is_in_one_vhost(struct mgmt_request *r)
     return ((r->op->flags & MGMT_IN_VHOST) || names_vhost) && !(r->op->listing && request_flag(r, "global"));
 }
 
+// A quota is that of a vhost unless the request names a user.
+static bool changes_vhost(struct mgmt_request *r)
+{
+    const bool is_for_quota = strstr(r->op->name, "_quota") != NULL;
+    return (r->op->flags & MGMT_IN_VHOST) || (is_for_quota && !request_option(r, "user", NULL));
+}
+
+// Returns false if it has refused and answered the request.
+static bool check_not_passive(struct mgmt_request *r)
+{
+    if ((r->op->flags & (MGMT_CHANGES | MGMT_WHILE_PASSIVE)) != MGMT_CHANGES || !changes_vhost(r)) {
+        return true;
+    }
+    const struct span name = span_str(request_option(r, "vhost", "/"));
+    const char *why = broker_vhost_why_unchangeable(broker_vhost_find(r->mgmt->broker, name));
+    if (why) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "%s", why);
+    }
+    return !why;
+}
+
 bool access_check(struct mgmt_request *r)
 {
     static const char *const refusals[] = {
@@ -69,7 +90,7 @@ bool access_check(struct mgmt_request *r)
         return false;
     }
     if (!access_is_in_one_vhost(r)) {
-        return true;
+        return check_not_passive(r);
     }
     struct broker_vhost *v = request_vhost(r);
     if (v && !request_may_see(r, v)) {
@@ -80,7 +101,7 @@ bool access_check(struct mgmt_request *r)
         mgmt_fail(r, RC_NOT_CONNECTED, EXIT_UNAVAILABLE, "the vhost %s", broker_vhost_why_closed(v));
         return false;
     }
-    return v != NULL;
+    return v && check_not_passive(r);
 }
 
 // ---- Audit ----
@@ -91,13 +112,6 @@ static void add_value(struct buf *line, json_t *value)
     buf_u8(line, ' ');
     escape_json(line,
                 span_of(json_string_value(value), len < AUDIT_VALUE_MAX_BYTES ? len : AUDIT_VALUE_MAX_BYTES));
-}
-
-// A quota is that of a vhost unless the request names a user.
-static bool changes_vhost(struct mgmt_request *r)
-{
-    const bool is_for_quota = strstr(r->op->name, "_quota") != NULL;
-    return (r->op->flags & MGMT_IN_VHOST) || (is_for_quota && !request_option(r, "user", NULL));
 }
 
 // Returns true if it has hidden an argument.

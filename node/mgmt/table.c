@@ -104,6 +104,8 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_unload_stream_ops) \
     X(mgmt_load_ops) \
     X(mgmt_load_position_ops) \
+    X(mgmt_standby_metadata_ops) \
+    X(mgmt_standby_stream_ops) \
     X(mgmt_browse_step_ops) \
     X(mgmt_backup_cut_ops) \
     X(mgmt_restore_ops) \

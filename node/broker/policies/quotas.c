@@ -72,6 +72,19 @@ static void forget(struct broker *b, enum quota_owner owner, struct span name)
     free(old);
 }
 
+void quota_record_read(const Warren__QuotaRecord *r, struct broker_quota *out)
+{
+    const Warren__Limit *const limits[QUOTA_KEYS] = {r->max_bytes, r->max_messages, r->publish_rate,
+                                                     r->publish_bytes_rate};
+    for (enum quota_key key = 0; key < QUOTA_KEYS; key++) {
+        out->has[key] = limits[key] && limits[key]->value >= least_of(key);
+        out->limits[key] = out->has[key] ? limits[key]->value : 0;
+    }
+    if (!quota_overflow_parse(r->overflow, &out->overflow)) {
+        out->overflow = QUOTA_OVERFLOW_UNSET;
+    }
+}
+
 void quota_told(struct broker *b, bool is_of_user, struct span name, const struct meta_change *c)
 {
     const enum quota_owner owner = is_of_user ? QUOTA_OF_USER : QUOTA_OF_VHOST;
@@ -84,15 +97,7 @@ void quota_told(struct broker *b, bool is_of_user, struct span name, const struc
     struct quota_entry *e = mem_zalloc(sizeof(*e) + name.len + 1);
     memcpy(e->name, name.ptr, name.len);
     e->pub = (struct broker_quota){.owner = owner, .name = e->name, .version = c->version};
-    const Warren__Limit *const limits[QUOTA_KEYS] = {r->max_bytes, r->max_messages, r->publish_rate,
-                                                     r->publish_bytes_rate};
-    for (enum quota_key key = 0; key < QUOTA_KEYS; key++) {
-        e->pub.has[key] = limits[key] && limits[key]->value >= least_of(key);
-        e->pub.limits[key] = e->pub.has[key] ? limits[key]->value : 0;
-    }
-    if (!quota_overflow_parse(r->overflow, &e->pub.overflow)) {
-        e->pub.overflow = QUOTA_OVERFLOW_UNSET;
-    }
+    quota_record_read(r, &e->pub);
     warren__quota_record__free_unpacked(r, NULL);
     map_put_bytes(map_of(b, owner), name, e);
     b->quotas_version++;

@@ -36,6 +36,25 @@ static const json_t *saved_others(const struct exchange_link *x)
     return json_object_get(link_state(x->forwarder.link), EXCHANGE_KEY_OTHERS);
 }
 
+static bool is_suffix(const json_t *value)
+{
+    return json_string_length(value) > 0 &&
+           json_string_length(value) < sizeof(((struct exchange_link *)NULL)->suffix);
+}
+
+bool federation_state_is_valid(const json_t *state)
+{
+    const json_t *complete = json_object_get(state, EXCHANGE_KEY_COMPLETE);
+    const json_t *others = json_object_get(state, EXCHANGE_KEY_OTHERS);
+    const size_t buffer_len = json_string_length(json_object_get(state, "buffer"));
+    bool is_valid = buffer_len > 0 && buffer_len <= UINT8_MAX && (!complete || is_suffix(complete)) &&
+                    (!others || json_is_array(others)) && json_array_size(others) <= OTHERS_MAX;
+    for (size_t i = 0; i < json_array_size(others); i++) {
+        is_valid &= is_suffix(json_array_get(others, i));
+    }
+    return is_valid;
+}
+
 static void put_name(const struct exchange_link *x, const char *suffix, struct buf *name)
 {
     struct span start = span_of(x->buffer.ptr, min_size(x->buffer.len, UINT8_MAX - 1 - strlen(suffix)));

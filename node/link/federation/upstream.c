@@ -230,3 +230,14 @@ bool upstream_plan(struct broker_vhost *v, const struct broker_policy *policy, c
     }
     return out->definition != NULL;
 }
+
+bool federation_definition_is_valid(const json_t *definition, struct buf *why)
+{
+    json_t *upstream = json_deep_copy(definition);
+    json_object_del(upstream, "policy");
+    json_object_del(upstream, WIDENED_BY);
+    const bool is_valid =
+        federation_upstream_component.check(&(struct link_context){0}, "/", upstream, BROKER_ITSELF, why);
+    json_decref(upstream);
+    return is_valid;
+}

@@ -9,6 +9,7 @@
 #include "node/base/reply_code.h"
 #include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
+#include "node/link/shovel/shovel.h"
 
 bool shovel_find_offset(const struct link_message *m, uint64_t *offset)
 {
@@ -82,6 +83,18 @@ void shovel_identity_save(const struct shovel *s, json_t *state)
     json_object_set_new(state, "source",
                         json_pack("{s:I, s:o*, s:o*}", "id", (json_int_t)i->queue_id, "oldest",
                                   json_sample(i->oldest), "last", json_sample(i->last)));
+}
+
+bool shovel_state_is_valid(const json_t *state)
+{
+    return json_integer_value(json_object_get(state, "offset")) >= 0 &&
+           json_integer_value(json_object_get(state, "remaining")) >= 0 &&
+           json_integer_value(json_object_get(state, "singly")) >= 0;
+}
+
+json_t *shovel_state_stream(json_t *state)
+{
+    return json_object_get(json_object_get(state, "source"), "id");
 }
 
 // ---- the shovel's own consumer ----

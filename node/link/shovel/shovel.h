@@ -10,3 +10,7 @@ extern const struct link_component shovel_component;
 // One from Erlang terms may be valid in RabbitMQ, so it only adds a line to `warnings`, and fails when it
 // runs.
 MUST_USE bool shovels_check_config(const struct node_config *settings, struct buf *warnings, struct buf *why);
+
+// For a saved state that comes from another cluster.
+bool shovel_state_is_valid(const json_t *state);
+json_t *shovel_state_stream(json_t *state);  // The field with the id of its local source stream, or NULL.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about permissions and topic permissions.
+#include "node/broker/vhost_state.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include <stdlib.h>
 
@@ -60,8 +61,9 @@ struct everywhere {
 
 static void add_vhost_name(void *ctx, struct broker_vhost *v, struct span name)
 {
-    (void)v;
-    json_array_append_new(ctx, json_span(name));
+    if (!broker_vhost_is_passive(v)) {
+        json_array_append_new(ctx, json_span(name));
+    }
 }
 
 static void set_in_next_vhost(void *ctx, const struct broker_result *result)

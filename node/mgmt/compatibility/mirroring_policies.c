@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The verbs with which RabbitMQ 3.13 finds and removes the policies that mirror queues.
 #include "node/broker/policies/mirrors.h"
+#include "node/broker/vhost_state.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listing.h"
@@ -51,7 +52,7 @@ static void consider_vhost(void *ctx, struct broker_vhost *v, struct span name)
 {
     (void)name;
     struct found *found = ctx;
-    if (!found->policy) {
+    if (!found->policy && !broker_vhost_is_passive(v)) {
         found->vhost = broker_vhost_info(v)->name;
         broker_policy_each(v, false, consider_policy, found);
         broker_policy_each(v, true, consider_policy, found);

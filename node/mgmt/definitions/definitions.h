@@ -91,7 +91,8 @@ struct definitions_check {
     const struct link_context *links;
     struct broker *broker;
     json_t *document;
-    bool is_backup;  // No max-queues applies to the queues of a backup.
+    bool is_backup;      // No max-queues applies to the queues of a backup.
+    bool skips_passive;  // The entries of a passive vhost become null, and do not fail.
     // Each entry that fails is reported to `refused` and becomes null. Without that function the check stops
     // at the first one, and explains it in `why`.
     definitions_refused_fn *refused;

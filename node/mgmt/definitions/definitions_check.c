@@ -12,6 +12,7 @@
 #include "node/broker/policies/compatibility.h"
 #include "node/broker/policies/quotas.h"
 #include "node/broker/rules.h"
+#include "node/broker/vhost_state.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/old_vhosts.h"
 #include "node/queue/policy/policy_keys.h"
@@ -340,8 +341,18 @@ static bool check_in_vhost(struct plan *p, enum definitions_section s, json_t *e
     }
 }
 
+static const char *why_unchangeable(const struct plan *p, enum definitions_section s, json_t *entry)
+{
+    const char *vhost = entry_text_at(entry, s == SECTION_VHOSTS ? "name" : "vhost");
+    return broker_vhost_why_unchangeable(broker_vhost_find(p->check.broker, span_str(vhost)));
+}
+
 static bool check_entry(struct plan *p, enum definitions_section s, json_t *entry)
 {
+    if (why_unchangeable(p, s, entry)) {
+        buf_printf(&p->why, "%s", why_unchangeable(p, s, entry));
+        return false;
+    }
     if (s == SECTION_QUOTAS) {
         return check_alone(p, s, entry) && (entry_field(entry, "user") || vhost_of(p, entry));
     }
@@ -385,6 +396,10 @@ static bool check_next(void *ctx)
     if (!entry) {
         p->next = 0;
         return ++p->section < SECTIONS;
+    }
+    if (p->check.skips_passive && why_unchangeable(p, p->section, entry)) {
+        json_array_set_new(section, index, json_null());
+        return true;
     }
     p->skipped_because = NULL;
     if (json_is_null(entry) || check_entry(p, p->section, entry)) {

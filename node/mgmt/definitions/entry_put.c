@@ -8,6 +8,7 @@
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/policies/parameters.h"
 #include "node/broker/rules.h"
+#include "node/broker/vhost_state.h"
 #include "node/event/tracing.h"
 #include "node/link/link.h"
 #include "node/mgmt/definitions/entry.h"
@@ -294,6 +295,19 @@ static void switch_tracing(void *ctx, const struct broker_result *r)
     }
 }
 
+// A passive vhost can be deleted, so its protection can be lifted.
+static bool may_change_vhost(struct entry_put *put, const char *name, uint32_t parts)
+{
+    if (!put->broker || put->how == PUT_NEW || (parts | VHOST_PROTECTION) == VHOST_PROTECTION) {
+        return true;
+    }
+    const char *why = broker_vhost_why_unchangeable(broker_vhost_find(put->broker, span_str(name)));
+    if (why) {
+        buf_printf(&put->why, "%s", why);
+    }
+    return !why;
+}
+
 bool entry_put_vhost(struct entry_put *put, json_t *entry)
 {
     struct broker_vhost_info info = {.description = "", .default_queue_type = ""};
@@ -319,7 +333,7 @@ bool entry_put_vhost(struct entry_put *put, json_t *entry)
     }
     info.tags = (const char *const *)tags.items;
     info.tags_count = tags.count;
-    ok = ok && broker_vhost_check(&info, &put->why);
+    ok = ok && broker_vhost_check(&info, &put->why) && may_change_vhost(put, info.name, parts);
     if (ok && put->done && entry_field(tracing_from, "tracing")) {
         struct tracing_switch *s = mem_alloc(sizeof(*s));
         *s = (struct tracing_switch){.put = *put, .is_on = is_tracing};

@@ -355,10 +355,13 @@ static void on_read(void *ctx)
         on_checked(im);
     } else {
         old_vhosts_apply(im->mgmt->broker, in->document);
+        // Both sites may load the same file, and a node must start whichever of them is passive.
+        const bool is_at_start = strcmp(entry_text_at(r->request, "address"), "load_definitions") == 0;
         definitions_check(&(struct definitions_check){.links = entry_link_context(im->mgmt),
                                                       .broker = im->mgmt->broker,
                                                       .document = in->document,
                                                       .is_backup = in->is_backup,
+                                                      .skips_passive = is_at_start,
                                                       .refused = in->is_backup ? note_failure : NULL,
                                                       .why = &in->why,
                                                       .done = on_checked,

@@ -389,12 +389,12 @@ static const struct mgmt_op ops[] = {
      .usage = "QUEUE NODE [--membership promotable|voter|non_voter]",
      .help = "Adds a replica of a quorum queue on NODE. A promotable replica starts to vote once it has "
              "caught up; with voter the command waits for that.",
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE},
     {.name = "delete_member",
      .run = verb_delete_member,
      .usage = "QUEUE NODE",
      .help = "Removes the replica of a quorum queue from NODE. The last replica cannot be removed.",
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE},
     {.name = "grow",
      .run = verb_grow,
      .usage = "NODE all|even [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type all|quorum|stream]"

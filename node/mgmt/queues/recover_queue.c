@@ -334,7 +334,7 @@ static const struct mgmt_op ops[] = {
          "surviving replica. Messages that only the lost replicas had are given up. It refuses while a "
          "missing "
          "replica could still return. --dry-run says which replica would be used and what may be lost.",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE,
      .timeout_s = 120},
     {.name = "local_survey",
      .run = verb_local_survey,

@@ -107,7 +107,7 @@ static const struct mgmt_op ops[] = {
      .run = verb_transfer_leadership,
      .usage = "QUEUE NODE",
      .help = "Moves the leader of a quorum queue or stream to its replica on NODE.",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE},
     {.name = "local_transfer", .run = verb_local_transfer, .usage = "GROUP NODE", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_transfer_ops, "Replicas", ops);

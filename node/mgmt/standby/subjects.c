@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // The table of what a standby copies (subject.h).
+#include "node/mgmt/standby/metadata.h"
 #include "node/mgmt/standby/queues.h"
+#include "node/mgmt/streams/standby.h"
 
 static const struct standby_subject *const subjects[] = {
+    &standby_metadata_subject,
     &standby_queues_subject,
+    &standby_stream_subject,
     NULL,
 };
 

@@ -3,7 +3,9 @@
 // acts on it. If two nodes do so at once, the conditions of their writes let only one of them succeed.
 #include "node/base/retry.h"
 #include "node/base/slice.h"
+#include "node/broker/access/users.h"
 #include "node/broker/nodes.h"
+#include "node/broker/vhost_state.h"
 #include "node/protocol/mqtt/client.h"
 
 enum {
@@ -20,6 +22,11 @@ struct owner {
     uint32_t sessions;
     bool is_lost;
 };
+
+bool mqtt_vhost_is_passive(const struct mqtt_service *s, struct span vhost)
+{
+    return broker_vhost_is_passive(broker_vhost_find(s->shared->broker, vhost));
+}
 
 // ---- when a record is due ----
 
@@ -123,6 +130,9 @@ void mqtt_expiry_remove(struct mqtt_service *s, struct mqtt_record *record)
 static uint64_t owner_ends_at(const struct mqtt_service *s, const struct owner *owner)
 {
     const struct session_cluster *own = &s->shared->cluster;
+    if (owner->node_id == 0) {
+        return 0;  // It is a standby's copy.
+    }
     if (owner->node_id == own->node_id) {
         return owner->incarnation != own->incarnation ? 0 : UINT64_MAX;
     }
@@ -166,7 +176,10 @@ static void watch_owners(struct mqtt_service *s)
         has_new_orphans |= is_lost && !owner->is_lost;
         owner->is_lost = is_lost;
     }
-    if (has_new_orphans) {
+    const bool may_have_opened =
+        s->expiry.suspended_at != 0 && s->expiry.suspended_at != broker_access_version(s->shared->broker);
+    if (has_new_orphans || may_have_opened) {
+        s->expiry.suspended_at = 0;
         struct orphan_search *search = mem_zalloc(sizeof(*search));
         search->service = s;
         map_cursor_open(&search->vhosts, &s->store.vhosts);
@@ -243,6 +256,10 @@ static int64_t act_on(struct mqtt_service *s, const struct mqtt_record *record, 
     const int64_t at_ms = due_at(s, record);
     if (at_ms > now_ms) {
         return at_ms;
+    }
+    if (mqtt_vhost_is_passive(s, mqtt_record_vhost(record->payload))) {
+        s->expiry.suspended_at = broker_access_version(s->shared->broker);
+        return NEVER;
     }
     if (s->is_stopping || !mqtt_is_first_live_node(s) || !act_on_session(s, record)) {
         return now_ms + POSTPONE_MS;

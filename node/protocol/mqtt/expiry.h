@@ -9,7 +9,7 @@ struct mqtt_expiry {
     struct timer_heap timers;  // mqtt_record.timer, by mqtt_timer_ms.
     struct map owners;         // A run of a node that has connected sessions -> struct owner
     uint32_t writes;           // Those that have no answer yet.
-    uint64_t suspended_at;     // The broker_access_version when a passive vhost's record lost its timer, or 0.
+    uint64_t suspended_at;  // The broker_access_version when a passive vhost's record lost its timer, or 0.
 };
 
 // The store calls these for each record that it gets, and before it frees one.
@@ -38,3 +38,5 @@ bool mqtt_session_has_expired(const struct mqtt_service *s, const struct mqtt_se
 // Whether the run of the node that has the session's connection is over, or has long been silent.
 bool mqtt_owner_is_down(const struct mqtt_service *s, const struct mqtt_session_record *r);
 bool mqtt_will_is_due(const struct mqtt_service *s, const struct mqtt_session_record *r);
+// In a passive vhost nothing expires, no will is published, and no queue is deleted.
+bool mqtt_vhost_is_passive(const struct mqtt_service *s, struct span vhost);

@@ -81,10 +81,12 @@ static void delete_expired(struct sweep *w)
             timer_set(timers, t, now_ms + (uint64_t)left_ms);
             continue;
         }
-        topic_node_path(e->node, &topic);
-        const struct mqtt_key key = mqtt_key_for(e->vhost->name, buf_span(&topic));
-        const struct meta_path path = retained_path(&key);
-        add_deletion(w, &path, e->version);
+        if (!mqtt_vhost_is_passive(w->service, e->vhost->name)) {
+            topic_node_path(e->node, &topic);
+            const struct mqtt_key key = mqtt_key_for(e->vhost->name, buf_span(&topic));
+            const struct meta_path path = retained_path(&key);
+            add_deletion(w, &path, e->version);
+        }
         timer_set(timers, t, now_ms + retry_longest_ns(RETRY_RARELY) / NS_PER_MS);
     }
     buf_deinit(&topic);

@@ -376,6 +376,9 @@ static bool will_waits_for_majority(struct mqtt_client *c)
 
 bool mqtt_session_end(struct mqtt_client *c)
 {
+    if (c->will.len > 0 && mqtt_vhost_is_passive(c->service, c->session.vhost_name)) {
+        c->will.len = 0;
+    }
     if (c->saving != 0 || will_waits_for_majority(c)) {
         return false;
     }

@@ -90,7 +90,8 @@ static void delete_unless_found(void *ctx)
     map_cursor_close(&search->sessions);
     struct broker_vhost *v;
     const struct broker_queue *q = search->is_found ? NULL : queue_of(search, &v);
-    if (!q || q->target->group != search->group) {
+    if (!q || q->target->group != search->group ||
+        mqtt_vhost_is_passive(search->service, buf_span(&search->vhost))) {
         search_end(search, NULL);
         return;
     }

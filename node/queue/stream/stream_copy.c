@@ -30,7 +30,7 @@ static bool has_valid_tracking(const struct stream_copy *c)
 {
     struct reader r = reader_of(c->tracking);
     for (struct tracking_item item; reader_left(&r) > 0;) {
-        if (!tracking_item_next(&r, &item) || item.kind == TRACKING_BATCH) {
+        if (!tracking_item_next(&r, &item) || item.kind > TRACKING_OFFSET) {
             return false;
         }
     }

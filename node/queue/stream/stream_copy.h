@@ -6,6 +6,10 @@
 #include "node/base/buf.h"
 #include "node/queue/stream.h"
 
+// The unused offsets before a copy take one chunk for every 2^31, all in one turn, so their number is
+// bounded.
+#define COPY_GAP_MAX (UINT64_C(1) << 46)
+
 struct stream_copy {
     uint64_t first_offset;  // Offsets between the end of the stream and this one are left unused.
     int64_t timestamp_ms;

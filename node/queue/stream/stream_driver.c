@@ -8,7 +8,9 @@
 static struct stream_settings settings_of(const struct queue_record *record)
 {
     const struct queue_settings *s = record->settings;
-    return (struct stream_settings){
+    struct stream_settings settings = {
+        .role = record->role,
+        .skip_offsets = record->skip_offsets,
         .restored_at_ms = record->restored_at_ms,
         .max_bytes = s->max_length_bytes < 0 ? UINT64_MAX : (uint64_t)s->max_length_bytes,
         .initial_offset = (uint64_t)s->initial_offset,
@@ -17,6 +19,14 @@ static struct stream_settings settings_of(const struct queue_record *record)
         .filter_bytes = s->filter_bytes != 0 ? s->filter_bytes : STREAM_FILTER_BYTES_DEFAULT,
         .sync = (enum chunklog_sync)s->stream_sync,
     };
+    if (record->role != QUEUE_SERVING) {
+        settings.max_bytes = UINT64_MAX;
+        settings.max_age_ms = 0;
+    }
+    if (record->role == QUEUE_COPY) {
+        settings.sync = CHUNKLOG_SYNC_COMMIT;
+    }
+    return settings;
 }
 
 static void changed(void *ctx, const struct queue_record *record)

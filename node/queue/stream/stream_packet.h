@@ -62,6 +62,9 @@ enum stream_question {
     QUESTION_DELETE_REPLICA = 7,
     QUESTION_TRANSFER = 8,
     QUESTION_RESTART = 9,  // Never sent: the asking worker writes the grant itself.
+    // It needs FEATURE_STANDBY. Payload: a batch of stream_passive.h. The answer has an enum passive_verdict
+    // as its value, and the position as its payload.
+    QUESTION_WRITE_COPY = 10,
 };
 
 // What a replica answers. Result codes are not sent as they are, because their values may change.

@@ -4,6 +4,7 @@
 // Every question may be repeated without harm. An action has no answer of its own: the leader takes the next
 // step each time it is asked, and the action is done when this worker sees the wanted grant.
 #include "node/queue/stream/stream_parts.h"
+#include "node/queue/stream/stream_passive.h"
 #include "node/queue/stream/stream_stats.h"
 #include "node/queue/stream/stream_tracking.h"
 #include "node/queue/stream_admin.h"
@@ -23,7 +24,9 @@ struct stream_query {
         stream_stats_fn *stats;
         stream_tracking_fn *tracking;
         stream_done_fn *action;
+        stream_position_fn *position;
     } done;
+    struct chunk_buf *batch;  // It is sent in place of the reference, unless it is NULL.
     void *ctx;
     uint8_t reference_len;
     uint8_t reference[];
@@ -36,12 +39,13 @@ static struct stream_query *query_of(struct stream_client *c)
 
 static bool is_action(const struct stream_query *q)
 {
-    return q->request.index >= QUESTION_ADD_REPLICA;
+    return q->request.index >= QUESTION_ADD_REPLICA && q->request.index <= QUESTION_RESTART;
 }
 
 static void destroy(struct stream_client *c)
 {
     stream_client_deinit(c);
+    chunk_buf_release(query_of(c)->batch);
     free(query_of(c));
 }
 
@@ -92,6 +96,21 @@ static void answer_tracking(const struct stream_query *q, enum rc rc, const stru
     buf_deinit(&items);
 }
 
+static void answer_position(const struct stream_query *q, enum rc rc, const struct stream_packet *p)
+{
+    static const enum rc codes[PASSIVE_VERDICTS] = {[PASSIVE_STORED] = RC_OK,
+                                                    [PASSIVE_MALFORMED] = RC_INVALID,
+                                                    [PASSIVE_MISPLACED] = RC_CONFLICT,
+                                                    [PASSIVE_NO_COPY] = RC_DENIED};
+    struct stream_position position = {0};
+    if (p != NULL) {
+        struct reader r = reader_of(packet_payload(p));
+        stream_position_read(&r, &position);
+        rc = !r.is_bad && p->head.value < PASSIVE_VERDICTS ? codes[p->head.value] : RC_INVALID;
+    }
+    q->done.position(q->ctx, rc, &position);
+}
+
 // `answer` is NULL after an error, and `text` is for actions.
 static void finish(struct stream_query *q, enum rc rc, const struct stream_packet *answer, const char *text)
 {
@@ -102,10 +121,13 @@ static void finish(struct stream_query *q, enum rc rc, const struct stream_packe
         answer_stats(q, rc, answer);
     } else if (q->request.index == QUESTION_TRACKING) {
         answer_tracking(q, rc, answer);
+    } else if (q->request.index == QUESTION_WRITE_COPY) {
+        answer_position(q, rc, answer);
     } else {
         q->done.value(q->ctx, rc, answer != NULL && answer->head.flag,
                       answer != NULL ? answer->head.value : 0);
     }
+    chunk_buf_release(q->batch);
     free(q);
 }
 
@@ -192,6 +214,15 @@ static void restart(struct stream_query *q, struct stream *st)
     }
 }
 
+static struct stream_packet *question_of(const struct stream_query *q)
+{
+    if (q->batch == NULL) {
+        return packet_of_bytes(&q->request, span_of(q->reference, q->reference_len));
+    }
+    const struct chunk_slice slice = chunk_slice_of(q->batch);
+    return packet_create(&q->request, &slice, 1);
+}
+
 static void ask(struct stream_query *q, struct stream *st)
 {
     struct stream_client *c = &q->client;
@@ -206,8 +237,7 @@ static void ask(struct stream_query *q, struct stream *st)
     } else if (node != 0 && stream_offsets_are_committed(st, q->offsets)) {
         q->request.round++;
         q->request.epoch = stream_leader(st).epoch;
-        packet_send(c->service, stream_replica_on(node),
-                    packet_of_bytes(&q->request, span_of(q->reference, q->reference_len)));
+        packet_send(c->service, stream_replica_on(node), question_of(q));
         c->asked_node = node;
     }
 }
@@ -321,6 +351,17 @@ struct stream_query *stream_query_tracking(struct stream_service *s, uint64_t st
     struct stream_query *q = create(s, stream, QUESTION_TRACKING, span_of(NULL, 0), ctx);
     q->done.tracking = done;
     return q;
+}
+
+void stream_standby_write(struct stream_service *s, uint64_t stream, struct span batch,
+                          stream_position_fn *done, void *ctx)
+{
+    struct stream_query *q = create(s, stream, QUESTION_WRITE_COPY, span_of(NULL, 0), ctx);
+    q->done.position = done;
+    if (batch.len > 0) {
+        q->batch = chunk_buf_create(batch.len);
+        memcpy(chunk_buf_extend(&q->batch, batch.len), batch.ptr, batch.len);
+    }
 }
 
 static struct stream_query *act(struct stream_service *s, uint64_t stream, enum stream_question question,

@@ -51,7 +51,7 @@ struct stream_reader {
     size_t held_bytes;
     struct cursor cursor, after;  // In the oldest reply: of `chunk`, and behind it.
     struct stream_chunk chunk;
-    bool has_chunk, is_opened, is_starved, is_closed, needs_grants;
+    bool has_chunk, is_opened, is_starved, is_closed, needs_grants, wants_all;
     uint32_t hashes_count;
     uint32_t hashes[];  // Of the filter values; none: everything matches.
 };
@@ -101,7 +101,7 @@ static bool is_wanted(const struct stream_reader *r, const struct chunk *c)
     for (uint32_t i = 0; i < r->hashes_count && !matches; i++) {
         matches = chunk_bloom_may_hold(c->bloom, r->hashes[i]);
     }
-    return matches && c->entries > 0;
+    return r->wants_all || (matches && c->entries > 0);
 }
 
 static void present(struct stream_reader *r, struct stream_hold *hold, const uint8_t *head,
@@ -118,6 +118,7 @@ static void present(struct stream_reader *r, struct stream_hold *hold, const uin
                                      .data = head + chunk_head_bytes(c),
                                      .hold = hold};
     r->chunk.bloom = c->bloom;
+    r->chunk.stored = span_of(head, c->size);
     r->chunk.is_granted = hold->is_granted;
     chunk_client_header(head, r->chunk.header);
     r->has_chunk = true;
@@ -418,6 +419,7 @@ struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stre
     r->callbacks = callbacks;
     r->ctx = ctx;
     r->needs_grants = options->needs_grants;
+    r->wants_all = options->wants_all;
     r->end_query_at_ns = options->measures_lag ? 0 : UINT64_MAX;
     list_init(&r->holds);
     bool wants_unfiltered = options->filters_count > 0 && options->match_unfiltered;

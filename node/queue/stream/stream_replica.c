@@ -421,7 +421,8 @@ static void receive_from_member(struct stream_replica *r, const struct stream_pa
 static bool is_for_writer(const struct stream_head_wire *head)
 {
     return head->kind == PACKET_PUBLISH || head->kind == PACKET_PUBLISHER_CLOSE ||
-           (head->kind == PACKET_QUERY && head->index <= QUESTION_TRACKING);
+           (head->kind == PACKET_QUERY &&
+            (head->index <= QUESTION_TRACKING || head->index == QUESTION_WRITE_COPY));
 }
 
 void replica_receive(struct stream_replica *r, struct stream_packet *p)

@@ -26,6 +26,8 @@ struct stream_retention {
     uint64_t expired_before;  // A leader has removed the chunks before this one on purpose.
     uint64_t leader_first;    // The first chunk that this epoch's leader has announced, or 0,
     uint64_t leader_commit;   // and its commit index at that time.
+    uint64_t primary_first;   // On the leader of a standby's copy: the primary's first offset, or 0.
+    bool has_skipped;         // This leader's log has the gap of stream_settings.skip_offsets.
     bool has_offered;         // This follower has told the leader that it retains older chunks.
 };
 
@@ -142,6 +144,12 @@ void writer_open_epoch(struct stream_replica *r);
 void writer_start_segment(struct stream_replica *r);
 // Lets the timestamps fall to the present, if the last one lies in the future.
 void writer_correct_time(struct stream_replica *r);
+// For stream_passive.c, while the writer handles a request. Changes of the tracking go into the next chunk.
+struct stream_copy;
+struct tracking *writer_tracking(struct stream_replica *r);
+void writer_skip_to(struct stream_replica *r, uint64_t offset);  // Leaves the offsets before it unused.
+void writer_append_copy(struct stream_replica *r, const struct stream_copy *copy);  // Without its tracking.
+bool writer_is_committed(const struct stream_replica *r);  // All that it has accepted, if there is one.
 void writer_barrier_passed(struct stream_replica *r, uint64_t id);
 // Visits the sender of each request that has no reply yet.
 void writer_each_waiting(struct stream_replica *r, void (*visit)(void *ctx, struct stream_address from),

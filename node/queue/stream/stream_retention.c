@@ -48,6 +48,9 @@ static void check_age_later(struct stream_replica *r)
 // Returns the first chunk that the limits keep.
 static uint64_t apply_limits(struct stream_replica *r)
 {
+    if (r->stream->settings.role == QUEUE_COPY) {
+        return chunklog_retention_point_at(r->log, r->retention.primary_first);
+    }
     if (r->stream->settings.max_age_ms > 0 && chunklog_status(r->log)->segments > 1) {
         check_age_later(r);
     }

@@ -5,6 +5,7 @@
 #include "consensus/chunklog/chunklog.h"
 #include "consensus/host/net.h"
 #include "node/base/budget.h"
+#include "node/queue/queue_role.h"
 #include "node/queue/stream.h"
 
 // The part of a stream's record that changes. The metadata store serializes the changes, so an epoch never
@@ -25,8 +26,10 @@ struct stream_grant {
 struct stream_settings {
     uint64_t max_bytes;       // UINT64_MAX: no limit.
     int64_t max_age_ms;       // 0: no limit.
-    int64_t restored_at_ms;   // When it was restored from a backup, by the wall clock; or 0.
+    int64_t restored_at_ms;   // When it was restored from a backup or promoted, by the wall clock; or 0.
     uint64_t initial_offset;  // Of the first message that it ever gets.
+    uint64_t skip_offsets;    // The gap behind what it has copied as a standby.
+    enum queue_role role;
     uint32_t segment_bytes;
     uint8_t filter_bytes;
     enum chunklog_sync sync;

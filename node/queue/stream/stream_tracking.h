@@ -15,7 +15,8 @@ enum { TRACKING_REFERENCES_MAX = 65536 };  // Stored offsets of one stream, and 
 enum tracking_kind {
     TRACKING_SEQUENCE = 0,  // The last publishing id stored under a reference.
     TRACKING_OFFSET = 1,
-    TRACKING_BATCH = 2,  // The last batch of a publisher, whose key is its client id. Value 0 forgets it.
+    TRACKING_BATCH = 2,     // The last batch of a publisher, whose key is its client id. Value 0 forgets it.
+    TRACKING_POSITION = 3,  // A field of a standby's struct stream_position. It needs FEATURE_STANDBY.
     TRACKING_KINDS,
 };
 

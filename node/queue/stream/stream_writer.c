@@ -9,6 +9,7 @@
 #include "node/base/retry.h"
 #include "node/queue/stream/stream_batch.h"
 #include "node/queue/stream/stream_copy.h"
+#include "node/queue/stream/stream_passive.h"
 #include "node/queue/stream/stream_replica.h"
 #include "node/queue/stream/stream_tracking.h"
 #include <stdlib.h>
@@ -20,9 +21,6 @@ enum {
     SNAPSHOT_CHUNKS = 512,  // Bounds the trailers that a new leader reads.
 };
 #define IDLE_NS (5000 * NS_PER_MS)
-// The unused offsets before a copy take one chunk for every 2^31, all in one turn, so their number is
-// bounded.
-#define COPY_GAP_MAX (UINT64_C(1) << 46)
 
 // A confirm or an answer that waits for a chunk to be committed.
 struct waiter {
@@ -100,7 +98,10 @@ static uint8_t choose_flags(const struct stream_replica *r)
     const struct stream_writer *w = r->writer;
     const struct chunklog_status *log = chunklog_status(r->log);
     // The snapshot that opens a segment does not count, or a large one would leave no room for messages.
-    const uint64_t full_bytes = r->stream->settings.segment_bytes + w->tracking.bytes;
+    uint64_t full_bytes = r->stream->settings.segment_bytes + w->tracking.bytes;
+    if (r->stream->settings.role == QUEUE_COPY) {
+        full_bytes *= 2;  // Its segments should begin where the primary's do.
+    }
     if (w->wants_segment || log->segment_bytes >= full_bytes || log->segment_chunks >= SEGMENT_CHUNKS_MAX) {
         return CHUNK_STARTS_SEGMENT | CHUNK_HAS_SNAPSHOT;
     }
@@ -269,24 +270,30 @@ static void add_offsets(struct stream_replica *r, struct span items)
     }
 }
 
-// A copy is a chunk by itself, which also records `batch`. Chunks without entries take up the offsets before
-// it, so that its messages keep theirs.
-static void add_copy(struct stream_replica *r, const struct stream_copy *copy,
-                     const struct tracking_item *batch)
+struct tracking *writer_tracking(struct stream_replica *r)
+{
+    return &r->writer->tracking;
+}
+
+void writer_skip_to(struct stream_replica *r, uint64_t offset)
 {
     struct stream_writer *w = r->writer;
     if (has_open_chunk(w)) {
         seal(r);
     }
-    for (uint64_t end; (end = chunklog_status(r->log)->last.end_offset) < copy->first_offset;) {
-        w->records = copy->first_offset - end < INT32_MAX ? copy->first_offset - end : INT32_MAX;
+    for (uint64_t end; (end = chunklog_status(r->log)->last.end_offset) < offset;) {
+        w->records = min_u64(offset - end, INT32_MAX);
         seal(r);
     }
-    struct reader items = reader_of(copy->tracking);
-    for (struct tracking_item item; tracking_item_next(&items, &item);) {
-        tracking_set(&w->tracking, &item);
-    }
-    tracking_set(&w->tracking, batch);
+}
+
+// A standby's timestamps fall where the primary has corrected its own.
+void writer_append_copy(struct stream_replica *r, const struct stream_copy *copy)
+{
+    struct stream_writer *w = r->writer;
+    w->is_correcting_time = r->stream->settings.role == QUEUE_COPY && copy->entries > 0 &&
+                            copy->timestamp_ms < chunklog_status(r->log)->last_timestamp_ms;
+    w->wants_segment |= w->is_correcting_time;
     w->open = w->open != NULL ? w->open : chunk_begin(copy->data.len);
     add_bytes(w, copy->data.ptr, copy->data.ptr + copy->data.len);
     w->entries = copy->entries;
@@ -296,6 +303,22 @@ static void add_copy(struct stream_replica *r, const struct stream_copy *copy,
     w->has_filter_values = copy->bloom.len > 0;
     memcpy(w->bloom, copy->bloom.ptr, copy->bloom.len);
     seal(r);
+    w->is_correcting_time = false;
+}
+
+// A copy is a chunk by itself, which also records `batch`. Chunks without entries take up the offsets before
+// it, so that its messages keep theirs.
+static void add_copy(struct stream_replica *r, const struct stream_copy *copy,
+                     const struct tracking_item *batch)
+{
+    struct stream_writer *w = r->writer;
+    writer_skip_to(r, copy->first_offset);
+    struct reader items = reader_of(copy->tracking);
+    for (struct tracking_item item; tracking_item_next(&items, &item);) {
+        tracking_set(&w->tracking, &item);
+    }
+    tracking_set(&w->tracking, batch);
+    writer_append_copy(r, copy);
 }
 
 // Holds `reply` until everything that the writer has accepted so far is committed.
@@ -329,7 +352,8 @@ static void on_publish(struct stream_replica *r, const struct stream_packet *p)
     uint64_t known;
     tracking_get(&w->tracking, item.kind, item.key, &known);
     known = known > p->head.last ? known : p->head.last;
-    if (p->head.sequence > known + 1 || !batch_parse(p, &batch) ||
+    const uint64_t acceptable = passive_takes_publishes(r) ? known + 1 : known;
+    if (p->head.sequence > acceptable || !batch_parse(p, &batch) ||
         batch.copy.first_offset >= chunklog_status(r->log)->last.end_offset + COPY_GAP_MAX) {
         replica_refuse(r->service, p);
         return;
@@ -361,6 +385,8 @@ static void on_question(struct stream_replica *r, const struct stream_packet *p)
     struct buf items = {0};
     if (p->head.index == QUESTION_TRACKING) {
         tracking_encode_all(&w->tracking, &items);
+    } else if (p->head.index == QUESTION_WRITE_COPY) {
+        head.value = passive_write(r, packet_payload(p), &items);
     } else {
         const enum tracking_kind kind =
             p->head.index == QUESTION_OFFSET ? TRACKING_OFFSET : TRACKING_SEQUENCE;
@@ -383,6 +409,7 @@ static void handle(struct stream_replica *r, struct stream_packet *p)
 {
     assert(r->writer->is_loaded);
     assert(r->pause_node == 0);
+    passive_leave_gap(r);
     if (p->head.kind == PACKET_PUBLISH) {
         on_publish(r, p);
     } else if (p->head.kind == PACKET_QUERY) {
@@ -558,9 +585,15 @@ static void start_barrier(struct stream_replica *r)
     }
 }
 
+bool writer_is_committed(const struct stream_replica *r)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    return log->committed.index == log->last.index && (r->writer == NULL || !has_open_chunk(r->writer));
+}
+
 void writer_run(struct stream_replica *r)
 {
-    struct stream_writer *w = r->writer;
+    struct stream_writer *w = passive_owes_gap(r) ? use_writer(r) : r->writer;
     if (w == NULL) {
         return;
     }
@@ -568,6 +601,7 @@ void writer_run(struct stream_replica *r)
         load(r);
         return;
     }
+    passive_leave_gap(r);
     release_replies(r, &w->confirms);
     while (!list_is_empty(&w->deferred) && can_accept(r)) {
         handle(r, undefer(r));

@@ -96,8 +96,8 @@ static void add_row(struct listing *l, const struct mqtt_session_record *r)
     }
     steps_add(count);
     const bool is_connected = r->offline_since_ms == 0, expires = !is_connected && r->expiry_s != UINT32_MAX;
-    json_t *node =
-        is_connected ? json_text(node_name_of(request->mgmt, r->node_id)) : request_no_value(request);
+    json_t *node = is_connected && r->node_id != 0 ? json_text(node_name_of(request->mgmt, r->node_id))
+                                                   : request_no_value(request);
     page_add(
         &l->page,
         json_pack("[o, b, o, o, o, b, I, o]", json_span(r->client_id), is_connected, node,
