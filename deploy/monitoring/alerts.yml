@@ -144,6 +144,13 @@ groups:
         annotations:
           summary: "{{ $value }} queues grow ({{ $labels.check }})."
           description: "`warrenctl doctor` names each queue and its consumer. See 'A queue keeps growing' in the runbook."
+      - alert: WarrenStandbyLags
+        expr: min by (job, vhost, role) (warren_standby_lag_seconds) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby of vhost {{ $labels.vhost }} is {{ $value | humanizeDuration }} behind."
+          description: "`warrenctl standby_status` on the standby has the reason."
       - alert: WarrenClusterLinkDown
         expr: max by (job) (warren_doctor_check_findings{check="cluster_link"}) > 0
         for: 3m

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rows about the shovels and federation links that this node owns.
+// The rows about the shovels and federation links that this node owns, and about standbys.
 #include "node/link/federation/federation.h"
 #include "node/link/supervisor.h"
+#include "node/mgmt/standby/status.h"
 #include "node/prometheus/tables.h"
 
 static void add_link(void *ctx, const struct link_status *status)
@@ -33,5 +34,25 @@ void collect_links(struct scrape *s)
     struct links *links = s->mgmt->config.links(s->mgmt->config.ctx, s->worker);
     if (links && s->tables[TABLE_LINKS].is_wanted) {
         links_each(links, add_link, s);
+    }
+}
+
+static void add_standby(void *ctx, struct broker_vhost *v, struct span name)
+{
+    struct scrape *s = ctx;
+    json_t *row = standby_status_row(s->mgmt, v);
+    if (row) {
+        const uint64_t lag_us = (uint64_t)(json_number_value(json_object_get(row, "lag_seconds")) * 1e6);
+        rows_label(&s->tables[TABLE_STANDBYS], "vhost", name);
+        rows_label(&s->tables[TABLE_STANDBYS], "role", json_bytes(json_object_get(row, "role")));
+        rows_add(&s->tables[TABLE_STANDBYS], &lag_us);
+        json_decref(row);
+    }
+}
+
+void collect_standbys(struct scrape *s)
+{
+    if (s->mgmt->broker && s->tables[TABLE_STANDBYS].is_wanted) {
+        broker_vhost_each(s->mgmt->broker, add_standby, s);
     }
 }

@@ -221,6 +221,7 @@ void collect_node(struct scrape *s)
     }
     collect_auth(s);
     collect_quotas(s);
+    collect_standbys(s);
     add_findings(s);
     if (mgmt_events(s->mgmt)) {
         add_events(s, mgmt_events(s->mgmt));

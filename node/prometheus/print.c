@@ -31,7 +31,7 @@ static bool is_in_microseconds(const struct series *series)
 {
     const uint32_t c = series->column;
     return series->table == TABLE_COMMIT_LATENCY || series->table == TABLE_WORKERS ||
-           series->table == TABLE_QUEUE_RATES ||
+           series->table == TABLE_QUEUE_RATES || series->table == TABLE_STANDBYS ||
            (series->table == TABLE_NODE && c >= NODE_THREADS_DELAY_US && c <= NODE_NETWORK_DELAY_US) ||
            (series->table == TABLE_AUTH_BACKENDS && c == BACKEND_WAITED_US) ||
            (series->table == TABLE_QUOTAS && c == QUOTAS_THROTTLED_US) ||

@@ -273,6 +273,8 @@ static const struct series all[] = {
     GAUGE("warren_links_stalled", LINKS, LINKS_STALLED, NO_FAMILY, "Links whose destination refuses messages."),
     COUNTER("warren_link_messages_total", LINKS, LINKS_MOVED, NO_FAMILY,
             "Messages that links have moved since this node became their owner."),
+    GAUGE("warren_standby_lag_seconds", STANDBYS, 0, NO_FAMILY,
+          "The age of a standby's recovery point, on both sites. It is 0 after a promotion."),
 
     // Quotas
     GAUGE("warren_quota_limit", QUOTA_LIMITS, QUOTA_LIMIT_VALUE, NO_FAMILY, "A limit of a vhost's or a user's quota."),

@@ -47,6 +47,7 @@ enum table {
     TABLE_FEDERATION_LINKS,  // status
     TABLE_DYNAMIC_SHOVELS,   // status
     TABLE_STATIC_SHOVELS,    // status
+    TABLE_STANDBYS,          // vhost, role
     TABLE_QUOTA_LIMITS,      // vhost or user, key
     TABLE_QUOTAS,            // vhost or user
     TABLE_FINDINGS,          // severity
@@ -217,7 +218,8 @@ bool collect_exchanges_step(struct scrape *s);
 
 // ---- collect_links.c ----
 
-void collect_links(struct scrape *s);  // On each worker.
+void collect_links(struct scrape *s);     // On each worker.
+void collect_standbys(struct scrape *s);  // On worker 0.
 
 // ---- collect_node.c ----
 

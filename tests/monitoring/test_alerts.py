@@ -53,3 +53,11 @@ def test_a_slow_node_is_named_with_its_delay(tmp_path):
     alert = {"exp_labels": {"instance": "n1", "severity": "warning"}, "exp_annotations": texts}
     check = {"eval_time": "2m", "alertname": "WarrenNodeSlow", "exp_alerts": [alert]}
     run_promtool(tmp_path, {"interval": "1m", "input_series": series, "alert_rule_test": [check]})
+
+
+@pytest.mark.parametrize("lags, alert", [((61, 62), "WarrenStandbyLags"), ((60, 60), None), ((2, 900), None)])
+def test_a_standby_lags_only_if_every_node_says_so(tmp_path, lags, alert):
+    series = [{"series": f'warren_standby_lag_seconds{{instance="n{i}",vhost="shop",role="standby"}}',
+               "values": f"{lag}x2 1x2"} for i, lag in enumerate(lags)]
+    checks = [firing_at(0, None), firing_at(2, alert), firing_at(4, None)]
+    run_promtool(tmp_path, {"interval": "1m", "input_series": series, "promql_expr_test": checks})

@@ -147,7 +147,7 @@ def test_the_nodes_add_up_to_what_the_clients_did(prometheus):
 
 
 def test_our_dashboard_and_rules_name_series_that_exist(cluster, prometheus):
-    known = scrape(cluster, "n1").names
+    known = scrape(cluster, "n1").names | {"warren_standby_lag_seconds"}  # tests/standby has a standby.
     [name] = scrape(cluster, "n1").labels("rabbitmq_identity_info", "rabbitmq_cluster")
     queries = [target["expr"] for panel in PANELS for target in panel.get("targets", [])]
     assert len(queries) > 20

@@ -18,6 +18,7 @@ import { QueuePage } from "./pages/queue.jsx";
 import { QueuesPage } from "./pages/queues.jsx";
 import { QuotasPage } from "./pages/quotas.jsx";
 import { ShovelsPage } from "./pages/shovels.jsx";
+import { StandbyPage } from "./pages/standby.jsx";
 import { StreamConsumersPage, StreamPublishersPage } from "./pages/stream_clients.jsx";
 import { SuperStreamPage, SuperStreamsPage } from "./pages/super_streams.jsx";
 import { TracingPage } from "./pages/tracing.jsx";
@@ -39,6 +40,7 @@ export const MENU = {
         { id: "", label: "Overview", page: OverviewPage },
         { id: "map", label: "Cluster map", tag: "monitoring", page: ClusterMapPage },
         { id: "nodes", label: "Nodes", tag: "monitoring", page: NodesPage, detail: NodesPage },
+        { id: "standby", label: "Standby sites", tag: "monitoring", page: StandbyPage },
     ],
     Messaging: [
         { id: "queues", label: "Queues and streams", page: QueuesPage, detail: QueuePage },

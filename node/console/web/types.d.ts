@@ -412,6 +412,21 @@ interface MqttSession {
     filters: string[];
 }
 
+interface Standby {
+    vhost: string;
+    role: "standby" | "primary";
+    state: string;
+    peer: string;
+    recovery_point_ms: number;
+    lag_seconds: number;
+    bytes_behind: number;
+    incomplete: boolean;
+    queue: string;
+    last_error: string;
+    notices: string[];
+    exclude: string;
+}
+
 interface Shovel extends Named {
     id: string;
     node: string;

@@ -73,6 +73,7 @@ static void examine(struct doctor *d)
     doctor_check_reach(d);
     doctor_check_nodes(d);
     doctor_check_closed_vhosts(d);
+    doctor_check_standbys(d);
     doctor_check_links(d);
     doctor_check_announced_version(d);
     doctor_check_queues(d, finish);

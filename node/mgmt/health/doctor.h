@@ -72,6 +72,9 @@ bool doctor_check_slowness(struct doctor *d, const char *node, uint32_t node_id)
 // doctor_vhosts.c
 void doctor_check_closed_vhosts(struct doctor *d);
 
+// doctor_standby.c
+void doctor_check_standbys(struct doctor *d);
+
 // doctor_events.c. `facts` is the node's answer to local_health, or NULL.
 void doctor_check_events(struct doctor *d, const char *node, json_t *facts);
 

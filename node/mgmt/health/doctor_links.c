@@ -56,7 +56,9 @@ static void report(struct doctor *d, bool (*is_affected)(json_t *row), struct fi
         json_t *row = json_array_get(d->links, i);
         const bool is_closed =
             broker_vhost_why_closed(broker_vhost_find(d->request->mgmt->broker, cell(row, VHOST)));
-        if (is_affected(row) && !is_closed && !doctor_leaves_out(d, f.check, subject_of(row))) {
+        const bool is_standby = span_equal(cell(row, KIND), span_str("standby"));  // See doctor_standby.c.
+        if (is_affected(row) && !is_closed && !is_standby &&
+            !doctor_leaves_out(d, f.check, subject_of(row))) {
             count++;
             first = !first || goes_before(row, first) ? row : first;
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The finding about a vhost that is closed to clients.
+// The finding about a vhost that migrate has closed to clients.
 #include "node/broker/vhost_state.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/health/doctor.h"
@@ -15,7 +15,7 @@ static void check_vhost(void *ctx, struct broker_vhost *v, struct span name)
     };
     struct doctor *d = ctx;
     const struct vhost_status status = broker_vhost_status(v);
-    if (status.state == VHOST_OPEN || !request_may_see(d->request, v)) {
+    if (!advice[status.state] || !request_may_see(d->request, v)) {
         return;
     }
     json_t *quoted = shell_quoted(name);

@@ -7,7 +7,7 @@ import { Action, Delete } from "../ui/action.jsx";
 import { Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded, State } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
-import { ago, LastError } from "./link_parts.jsx";
+import { ago, LastError, twoLines } from "./link_parts.jsx";
 
 const DEFINITIONS = "parameters/shovel";
 const PROTOCOLS = { amqp091: "AMQP 0-9-1", amqp10: "AMQP 1.0", local: "This cluster, without conversion" };
@@ -34,14 +34,6 @@ function stateOf({ state, is_stalled: isStalled, blocked_status: flow }) {
     }
     return flow === "blocked" ? "blocked" : isStalled ? "stalled" : state;
 }
-
-/** @param {React.ReactNode} first @param {string} second */
-const twoLines = (first, second) => (
-    <>
-        <div>{first}</div>
-        <div className="muted">{second}</div>
-    </>
-);
 
 /** @param {string} uri @param {string} [queue] @param {string} [exchange] */
 const place = (uri, queue, exchange) =>

@@ -106,10 +106,12 @@ export function ShortName({ name, to }) {
     );
 }
 
+const GOOD_STATES = ["running", "active", "leader", "follower", "following", "writer", "replica", "direct"];
+
 /** @param {{state: string, title?: string}} props */
 export function State({ state, title }) {
-    const isBad = ["down", "failing", "minority", "blocked", "stuck", "broken"].includes(state);
-    const isGood = ["running", "active", "leader", "follower", "writer", "replica", "direct"].includes(state);
+    const isBad = ["down", "failing", "minority", "blocked", "stuck", "broken", "diverged"].includes(state);
+    const isGood = GOOD_STATES.includes(state);
     return (
         <span className={`state ${isGood ? "good" : isBad ? "bad" : "warn"}`} title={title}>
             {state}
