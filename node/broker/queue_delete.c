@@ -5,7 +5,9 @@
 // The counts wait for the queue's dead letters, which are safest while the queue exists.
 // if-unused and if-empty are judged by counts taken just before the deletion, not atomically with it.
 #include "node/base/reply_code.h"
+#include "node/broker/placement/repair.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/standby_records.h"
 
 // Without counts a conditional deletion fails, and without a leader dead letters are lost. So these wait
 // longer.
@@ -31,6 +33,9 @@ void op_submit_queue_delete(struct op *op, const struct queue *q)
     struct meta_path path = path_queue(span_str(op->vhost), op->name);
     struct meta_command c;
     begin_command(op, &c);
+    if (q->pub.target->is_damaged || queue_needs_recovery(op->broker, q)) {
+        standby_note_loss(q->vhost, q->pub.name, &c);
+    }
     meta_delete(&c, &path, META_IF_VERSION, q->version);
     op_submit(op, &c);
 }

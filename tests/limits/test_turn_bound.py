@@ -92,6 +92,10 @@ set_vhost_tags / large
 enable_vhost_deletion_protection /
 disable_vhost_deletion_protection /
 reopen_vhost / --force
+start_standby --uri amqp://127.0.0.1:1 --overwrite --dry-run
+? promote_standby
+? recopy_standby
+? stop_standby
 trace_on -p other
 trace_off -p other
 enable rabbitmq_tracing

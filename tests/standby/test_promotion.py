@@ -1,0 +1,250 @@
+"""Planned and forced promotions of a standby vhost, and the way back."""
+import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from http_api import path
+from standby_sites import KINDS, bodies, nodes_of, own_pair
+from waiting import wait_until
+from wall_clock import DAY_MS, WallClock
+from warren import Consumer, Publisher
+
+PLANNED_STEPS = [b"standby_left_out", b"standby_freeze", b'"is_frozen":true', b"standby_hand_over"]
+
+
+def started(client):
+    client.start()
+    client.await_ready()
+    return client
+
+
+def number_of(body):
+    return int(body.split(b":")[1])
+
+
+def test_a_planned_promotion_under_load_loses_nothing(pair):
+    primary, standby = pair.primary, pair.standby
+    pair.fill(0)
+    primary.queue("groups", message_group_by="header:key")
+    primary.queue("delayed", delayed_delivery=True)
+    primary.put(path("queues", primary.vhost, "auto"), {"durable": True, "auto_delete": True})
+    pair.follow()
+    for key in range(3):
+        primary.publish("", "groups", *bodies(key * 10, key * 10 + 10), headers={"key": key})
+    primary.publish("", "delayed", b"later", headers={"x-delay": DAY_MS})
+    primary.publish("", "auto", *bodies(5))
+    holders = [started(Consumer(primary, "n1", queue, 3, ack=False)) for queue in ("auto", "groups", "classic")]
+    worker = started(Consumer(primary, "n1", "quorum", 1))
+    publishers = [started(Publisher(primary, nodes_of(primary.broker)[-1], kind, rate=200)) for kind in KINDS]
+    wait_until(lambda: all(len(p.confirmed) > 50 for p in publishers) and all(c.got for c in holders))
+    assert not standby.is_open()
+
+    assert "Recovery point: 20" in pair.promote()
+    wait_until(lambda: all(c.ended.is_set() for c in [worker, *holders, *publishers]), "the clients' end")
+    assert (primary.status()["state"], standby.status()["state"]) == ("handed_over", "promoted")
+    assert not primary.is_open()
+    for p in publishers:
+        found = [number_of(body) for body in standby.contents(p.queue)]
+        handled = {n for _, n, _ in worker.got} if p.queue == "quorum" else set()
+        assert set(p.confirmed) - handled <= set(found)
+        assert found == sorted(set(found))
+    assert standby.contents("auto") == bodies(5)
+    assert sorted(standby.contents("groups", 30), key=lambda body: number_of(body) // 10) == bodies(30)
+    assert standby.contents("delayed") == []
+    assert standby.api.get(path("queues", standby.vhost, "delayed"))["messages_delayed"] == 1
+
+
+def test_a_forced_promotion_has_exactly_what_was_not_acknowledged(pair):
+    pair.fill(40)
+    pair.follow()
+    with pair.primary.connect() as connection:
+        channel = connection.channel()
+        for kind in "quorum", "classic":
+            for method, _, _ in [channel.basic_get(kind) for _ in range(40)][::2]:
+                channel.basic_ack(method.delivery_tag)
+    pair.standby.catch_up()
+    pair.line.cut()
+    point = pair.standby.await_state("down")["recovery_point"]
+    assert "--force" in pair.standby.refusal("promote_standby")
+    said = pair.promote("--force", "--skip-offsets", "1000")
+    assert f"Recovery point: {point}" in said and "may still be open" in said
+    for kind in "quorum", "classic":
+        row = pair.standby.api.get(path("queues", pair.standby.vhost, kind))
+        assert (row["messages_stored"], row["messages_removed"], row["messages"]) == (40, 20, 20)
+        found = pair.standby.read(kind)
+        assert [body for _, _, body in found] == bodies(1, 40, 2)
+        assert all(method.redelivered for method, _, _ in found)
+    pair.standby.publish("", "stream", b"new")
+    offsets = [properties.headers["x-stream-offset"] for _, properties, _ in pair.standby.read("stream")]
+    assert offsets[:40] == list(range(40)) and offsets[40] >= 1040
+
+    assert pair.primary.is_open()
+    pair.line.heal()
+    pair.primary.await_state("handed_over", "by force")
+    wait_until(lambda: not pair.primary.is_open())
+
+
+@pytest.mark.parametrize("kind", ["quorum", "classic"])
+def test_a_full_queue_with_unacknowledged_messages_drops_nothing(pair, kind):
+    pair.primary.queue("full", kind=kind, max_length=5)
+    pair.primary.publish("", "full", *bodies(5))
+    holder = started(Consumer(pair.primary, "n1", "full", 5, ack=False))
+    wait_until(lambda: len(holder.got) == 5)
+    pair.primary.publish("", "full", *bodies(5, 10))
+    pair.follow()
+    pair.promote()
+    assert pair.standby.contents("full", 10) == bodies(10)
+
+
+def test_the_former_primary_follows_and_takes_over_again(pair):
+    first, second = pair.primary, pair.standby
+    pair.fill()
+    pair.follow()
+    pair.promote()
+    assert "Recovery point" in pair.promote()
+    assert second.contents("quorum") == bodies(10)
+    second.publish("", "classic", b"new")
+    back = ["--uri", second.uri(), "--interval", "0.1"]
+    assert "--overwrite" in first.refusal("start_standby", *back)
+    assert "quorum (quorum)" in first.ctl("start_standby", *back, "--overwrite", "--dry-run").stdout
+    assert first.status()["state"] == "handed_over"
+    first.ctl("start_standby", *back, "--overwrite")
+    first.catch_up()
+    first.ctl("promote_standby")
+    assert not second.is_open()
+    assert [first.contents(kind) for kind in KINDS] == [[], [*bodies(10), b"new"], bodies(10)]
+
+
+def test_a_primary_whose_successor_is_lost_reopens_only_by_force(pair):
+    pair.fill()
+    pair.follow()
+    pair.promote()
+    reopen = ("n1", "reopen_vhost", pair.primary.vhost)
+    assert "--force" in pair.primary.broker.ctl(*reopen, check=False).stderr
+    pair.primary.broker.ctl(*reopen, "--force")
+    assert [pair.primary.contents(kind) for kind in KINDS] == [bodies(10)] * 3
+
+
+def test_messages_that_would_stay_behind_need_consent(pair):
+    pair.fill(3)
+    pair.primary.api.publish("classic", "transient", pair.primary.vhost)
+    pair.follow("--exclude", "^quo")
+    assert "1 transient and 3 excluded" in pair.promote("--dry-run")
+    assert "1 transient and 3 excluded" in pair.standby.refusal("promote_standby")
+    assert pair.primary.confirms("stream", b"open") and not pair.standby.is_open()
+    pair.promote("--accept-incomplete")
+    assert (pair.standby.contents("quorum"), pair.standby.contents("classic")) == ([], bodies(3))
+
+
+def when_passing(line, text, action):
+    """Runs the action before those bytes pass, in either direction. Returns an event that is set after it."""
+    has_run = threading.Event()
+
+    def watch(data):
+        if text in data and not has_run.is_set():
+            action()
+            has_run.set()
+        return data
+
+    line.requests = line.answers = watch
+    return has_run
+
+
+@contextlib.contextmanager
+def promoting_under_load(pair, node="n1"):
+    """The promotion must succeed in the end, and bring all that the primary has ever confirmed."""
+    publishers = [started(Publisher(pair.primary, node, kind, rate=50)) for kind in KINDS]
+    with ThreadPoolExecutor() as pool:
+        promotion = pool.submit(pair.promote)
+        yield
+        promotion.result()
+    wait_until(lambda: all(p.ended.is_set() for p in publishers), "the clients' end")
+    for p in publishers:
+        assert not pair.primary.confirms(p.queue, b"late", node)
+        assert set(p.confirmed) <= {number_of(body) for body in pair.standby.contents(p.queue)}
+
+
+@pytest.mark.parametrize("step", PLANNED_STEPS)
+def test_a_promotion_survives_a_cut_line_at_each_step(pair, step):
+    pair.fill(0)
+    pair.follow()
+    is_cut = when_passing(pair.line, step, pair.line.cut)
+    with promoting_under_load(pair):
+        wait_until(is_cut.is_set)
+        pair.standby.await_state("down")
+        assert not pair.standby.is_open()
+        pair.line.heal()
+
+
+def test_a_standby_that_misses_the_last_answer_opens_when_it_hears_of_it(pair):
+    def lose_next_answer():
+        pair.line.answers = lambda data: b"" if b'"exit"' not in data else pair.line.cut() or b""
+
+    pair.fill(0)
+    pair.follow()
+    when_passing(pair.line, b"standby_hand_over", lose_next_answer)
+    with promoting_under_load(pair):
+        pair.primary.await_state("handed_over")
+        pair.standby.await_state("down")
+        assert not pair.standby.is_open()
+        pair.line.heal()
+
+
+def test_a_handover_that_comes_after_the_reopening_is_refused(pair):
+    pair.fill()
+    pair.follow()
+    when_passing(pair.line, b"standby_hand_over",
+                 lambda: pair.primary.broker.ctl("n1", "reopen_vhost", pair.primary.vhost))
+    assert "reopened" in pair.standby.refusal("promote_standby")
+    assert all(pair.primary.confirms(kind, b"more") for kind in KINDS) and not pair.standby.is_open()
+    pair.promote()
+    assert [pair.standby.contents(kind) for kind in KINDS] == [[*bodies(10), b"more"]] * 3
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("step", PLANNED_STEPS)
+def test_a_promotion_survives_a_silent_node_of_the_primary_at_each_step(step):
+    with own_pair(3) as pair:
+        first = pair.primary.broker
+        pair.fill(0)
+        pair.follow(nodes=["n2"])
+        is_silent = when_passing(pair.line, step, lambda: first.do("pause", "n1"))
+        with promoting_under_load(pair):
+            wait_until(is_silent.is_set)
+            wait_until(lambda: "n1@localhost" not in first.json("n2", "cluster_status")["running_nodes"])
+            assert step == b"standby_hand_over" or not pair.standby.is_open()
+            first.do("resume", "n1")
+
+
+@pytest.mark.long
+def test_a_frozen_primary_reopens_by_itself(pair):
+    pair.fill()
+    pair.follow()
+    when_passing(pair.line, b"standby_hand_over", pair.line.cut)
+    assert "given up" in pair.standby.refusal("promote_standby")
+    wait_until(lambda: all(pair.primary.confirms(kind, b"more") for kind in KINDS))
+    pair.line.heal()
+    pair.standby.catch_up()
+    assert not pair.standby.is_open()
+
+
+@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.long)])
+@pytest.mark.parametrize("days", [-1, 1])
+def test_nothing_expires_or_falls_due_early_when_the_clocks_differ(box, nodes, days):
+    clock, hour_ms = WallClock(box.directory), DAY_MS // 24
+    clock.shift(days * DAY_MS)
+    with own_pair(nodes, nodes, second_env=clock.env) as pair:
+        pair.primary.queue("expiring", message_ttl=hour_ms)
+        pair.primary.queue("delayed", delayed_delivery=True)
+        pair.primary.queue("stream", kind="stream", max_age="1h")
+        for queue in "expiring", "stream":
+            pair.primary.publish("", queue, *bodies(3))
+        pair.primary.publish("", "delayed", b"later", headers={"x-delay": hour_ms})
+        pair.primary.publish("", "delayed", b"soon", headers={"x-delay": 2000})
+        assert pair.follow()["lag_seconds"] < 3600 and pair.primary.status()["lag_seconds"] < 3600
+        pair.promote("--force")
+        assert pair.standby.contents("expiring") == pair.standby.contents("stream") == bodies(3)
+        assert pair.standby.contents("delayed", 1) == [b"soon"]
+        assert pair.standby.contents("delayed") == []
