@@ -42,3 +42,5 @@ void policies_extend_edit(struct broker *b, struct meta_command *c, const struct
 
 // vhosts.c: edits the record of a vhost. A new one gets its defaults and its predeclared exchanges.
 void vhost_record_edit(struct broker *b, struct record_edit edit, broker_done_fn *done, void *ctx);
+// Adds what a new vhost needs to the command that creates it, but none of the configured defaults.
+void vhost_set_up_bare(struct broker *b, struct meta_command *c, const struct meta_path *vhost);

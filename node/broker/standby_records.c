@@ -138,7 +138,7 @@ void standby_guard_require(const struct standby_guard *g, struct meta_command *c
 {
     const struct meta_path status = path_guard(span_str(g->vhost));
     const struct meta_path link = {.depth = 2, .names = {span_str(PATH_LINKS), span_str(g->link)}};
-    meta_require(c, &status, g->status_version != 0 ? META_IF_VERSION : META_IF_ABSENT, g->status_version);
+    meta_require(c, &status, META_IF_VERSION, g->status_version);
     meta_require(c, &link, META_IF_VERSION, g->link_version);
 }
 

@@ -87,8 +87,9 @@ bool broker_vhost_is_passive(const struct broker_vhost *v)
 
 static void break_guard(struct broker *b, struct meta_command *c, const struct meta_path *path, bool is_new)
 {
-    (void)b;
-    (void)is_new;
+    if (is_new) {
+        vhost_set_up_bare(b, c, path);
+    }
     standby_guard_break(c, path->names[1]);
 }
 
@@ -134,9 +135,9 @@ void broker_vhost_set_status(struct broker *b, const char *name, const struct vh
                                .how = v ? PUT_EXISTING : PUT_NEW,
                                .feature = next->standby.len > 0 ? FEATURE_STANDBY : FEATURE_CLOSED_VHOSTS,
                                .version = record_version(b, &path)};
-    if (v && changes_role) {
+    if (changes_role) {
         edit.extend = change_role;
-    } else if (v && next->standby.len > 0) {
+    } else if (next->standby.len > 0) {
         edit.extend = break_guard;
     }
     vhost_record_edit(b, edit, done, ctx);

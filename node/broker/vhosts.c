@@ -158,14 +158,19 @@ static void predeclare_exchanges(struct meta_command *c, const struct meta_path 
     }
 }
 
+void vhost_set_up_bare(struct broker *b, struct meta_command *c, const struct meta_path *vhost)
+{
+    predeclare_exchanges(c, vhost);
+    vhost_require_fits(b, c);
+}
+
 static void set_up_if_new(struct broker *b, struct meta_command *c, const struct meta_path *vhost,
                           bool is_new)
 {
     if (is_new) {
         char *name = mem_strndup(vhost->names[1].ptr, vhost->names[1].len);
-        predeclare_exchanges(c, vhost);
+        vhost_set_up_bare(b, c, vhost);
         defaults_put(b, c, name, NULL, broker_level(b));
-        vhost_require_fits(b, c);
         free(name);
     }
 }

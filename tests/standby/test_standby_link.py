@@ -7,13 +7,11 @@ from pathlib import Path
 import pika
 import pytest
 
+from certificates import Identity
 from http_api import Api, path
-from sizes import size
 from standby_sites import KINDS, Pair, StandbySite, add_user, bodies, nodes_of, own_pair
 from waiting import wait_until
-from warren import build
-
-pytestmark = pytest.mark.has_long_form
+from warren import Cluster, build
 
 
 def logs_of(cluster):
@@ -52,6 +50,21 @@ def test_a_client_that_poses_as_a_standby_gets_no_channel_in_a_closed_vhost(pair
                                              client_properties={"capabilities": {"warren.standby": True}})
     with pytest.raises(pika.exceptions.ConnectionClosedByBroker, match="no channels"):
         connection.channel()
+
+
+def test_a_primary_of_another_size_is_followed_over_tls(box, second_site, tmp_path):
+    Identity(tmp_path, "stranger")
+    ca, port = Identity(tmp_path, "ca"), box.spare_port()
+    conf = f"listeners.ssl.1 = 127.0.0.1:{port}\n{ca.issue('server').options('ssl_options')}"
+    with Cluster(1, conf) as first, Pair(first, second_site) as pair:
+        pair.fill()
+        uri = f"amqps://guest:guest@localhost:{port}/{pair.primary.vhost}?cacertfile="
+        pair.standby.ctl("start_standby", "--uri", f"{uri}{tmp_path}/stranger.pem")
+        pair.standby.await_state("down", "certificate")
+        pair.standby.ctl("start_standby", "--uri", f"{uri}{tmp_path}/ca.pem")
+        pair.standby.await_state("following")
+        pair.promote()
+        assert [pair.standby.contents(kind) for kind in KINDS] == [bodies(10)] * 3
 
 
 def test_a_damaged_batch_changes_nothing(pair):
@@ -176,7 +189,7 @@ def disk_bytes(cluster):
 @pytest.mark.parametrize("nodes", [1, 3])
 @pytest.mark.parametrize("trouble", ["cut", "stuck"])
 def test_what_passes_during_an_outage_is_neither_kept_nor_sent(nodes, trouble):
-    megabytes, is_over = size(200, 1000), threading.Event()
+    megabytes, is_over = 1000, threading.Event()
     with own_pair(nodes) as pair:
         pair.fill(0)
         pair.follow()
