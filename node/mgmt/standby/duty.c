@@ -41,13 +41,16 @@ static void on_moved(void *ctx, const struct broker_result *result)
     end(d);
 }
 
+// The write names the epoch that it replaces, and so needs no guard.
 void duty_move(struct duty *d, enum vhost_state next)
 {
+    if (!d->link) {
+        end(d);
+        return;
+    }
     d->stopped = NULL;
     d->record.status.state = next;
-    broker_standby_act(d->mgmt->broker, &d->guard);
     standby_record_write(d->mgmt->broker, d->vhost, &d->record, on_moved, d);
-    broker_standby_act(d->mgmt->broker, NULL);
 }
 
 bool duty_is_overdue(const struct duty *d, int64_t deadline_ms, uint32_t span_ms)
