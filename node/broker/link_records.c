@@ -160,9 +160,8 @@ void broker_link_put(struct broker *b, const struct broker_link *l, struct broke
 void broker_link_add_copy(struct broker *b, struct meta_command *c, const struct broker_link *l,
                           const char *component, struct span state)
 {
-    const struct meta_path vhost = path_vhost(span_str(l->vhost)), path = path_state(l);
+    const struct meta_path path = path_state(l);
     add_put(b, c, l, component);
-    meta_keep_while(c, &vhost, false);
     meta_put(c, &path, state, META_IF_ANY, 0);
 }
 
@@ -170,6 +169,17 @@ void broker_link_add_deletion(struct meta_command *c, const struct broker_link *
 {
     const struct meta_path path = path_link(l);
     meta_delete(c, &path, META_IF_VERSION, l->version);
+}
+
+void broker_links_add_deletions(struct broker *b, struct meta_command *c, struct span vhost)
+{
+    uint32_t pos = 0;
+    for (const struct broker_link *l; (l = map_next(&b->links, &pos, NULL, NULL));) {
+        if (span_equal(span_str(l->vhost), vhost)) {
+            const struct meta_path path = path_link(l);
+            meta_delete(c, &path, META_IF_ANY, 0);
+        }
+    }
 }
 
 void broker_link_delete(struct broker *b, const struct broker_link *l, broker_done_fn *done, void *ctx)

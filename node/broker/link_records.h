@@ -46,8 +46,10 @@ void broker_link_delete_parameter(struct broker *b, const struct broker_link *l,
 // The record keeps its version.
 void broker_link_save(struct broker *b, const struct broker_link *l, struct span state, broker_done_fn *done,
                       void *ctx);
-// For a standby's commands. A copy goes with its vhost, so that deleting the standby retires no link that the
-// primary still runs.
+// These two add to a standby's command.
 void broker_link_add_copy(struct broker *b, struct meta_command *c, const struct broker_link *l,
                           const char *component, struct span state);
 void broker_link_add_deletion(struct meta_command *c, const struct broker_link *l);
+
+// Adds the deletion of all links of a vhost, whatever their versions. Nobody cleans up after them.
+void broker_links_add_deletions(struct broker *b, struct meta_command *c, struct span vhost);

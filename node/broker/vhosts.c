@@ -2,6 +2,7 @@
 // Virtual hosts: their projection and changes to them.
 #include "node/base/feature.h"
 #include "node/base/history.h"
+#include "node/broker/link_records.h"
 #include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/rules_internal.h"
 #include "node/broker/vhost_state.h"
@@ -267,11 +268,22 @@ static const char *refuse_if_protected(struct broker *b, const struct meta_path 
                : NULL;
 }
 
+// The other site runs the links of a passive vhost. Retiring them here would delete their buffers upstream.
+static void abandon_links_if_passive(struct broker *b, struct meta_command *c, const struct meta_path *path,
+                                     bool is_new)
+{
+    (void)is_new;
+    if (broker_vhost_is_passive(broker_vhost_find(b, path->names[1]))) {
+        broker_links_add_deletions(b, c, path->names[1]);
+    }
+}
+
 void broker_vhost_delete(struct broker *b, const char *name, broker_done_fn *done, void *ctx)
 {
     const struct record_edit edit = {.path = path_vhost(span_str(name)),
                                      .how = PUT_EXISTING,
                                      .feature = FEATURE_VHOSTS,
-                                     .refusal = refuse_if_protected};
+                                     .refusal = refuse_if_protected,
+                                     .extend = abandon_links_if_passive};
     record_edit(b, &edit, done, ctx);
 }
