@@ -12,6 +12,7 @@
 #include "node/net/protocol.h"
 
 struct connection_set;
+struct copy_protocol;
 struct host;
 struct metastore;
 struct mgmt_subject;
@@ -77,6 +78,7 @@ struct protocol_type {
     uint32_t counters_count;
     uint64_t (*count)(const void *service, uint32_t id);
     const struct mgmt_subject *const *verbs;  // Up to a NULL.
+    const struct copy_protocol *copy;  // What a standby copies of its records (node/broker/copy/copy.h).
 };
 
 // Protocols are numbered from 0. These return NULL behind the last one.

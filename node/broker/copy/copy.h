@@ -47,7 +47,6 @@ typedef void copy_fetched_fn(void *ctx, const struct span *value);  // NULL if t
 
 struct copy_kind {
     const char *title;
-    const char *protocol;  // Whose service it needs, or NULL.
     // It can suppress messages, so it is read before a round's cut and written after its messages.
     bool is_position;
     bool depends_on_users;  // A change of a user can change its copies, so they are all compared again.
@@ -67,6 +66,15 @@ struct copy_kind {
     bool (*check)(struct span name, struct span value, struct buf *why);
     enum copy_result (*put)(struct copy_sink *s, struct span name, struct span value);
     void (*remove)(struct copy_sink *s, struct span name);  // Adds to the command. It may be NULL.
+};
+
+// For a protocol that keeps records of its own.
+struct copy_protocol {
+    const struct copy_kind *const *kinds;
+    bool (*has_records)(const void *service, struct span vhost);
+    // Prepares the records of a standby that is about to open. It may be repeated.
+    void (*promote)(void *service, struct span vhost, bool is_forced, void (*done)(void *ctx, enum rc rc),
+                    void *ctx);
 };
 
 extern const struct copy_kind copy_vhost_kind, copy_quota_kind, copy_policy_kind;

@@ -180,13 +180,23 @@ static bool queue_check(struct span name, struct span value, struct buf *why)
     return is_valid;
 }
 
+static const char *default_type(const struct copy_scope *s, bool is_auto_delete)
+{
+    enum queue_type type;
+    if (!queue_type_parse(span_str(broker_vhost_queue_type(s->vhost)), &type) ||
+        (is_auto_delete && !queue_type_traits(type)->can_be_temporary)) {
+        type = queue_type_fallback();
+    }
+    return queue_type_name(type);
+}
+
 // They name the type if the queue would otherwise get another.
 static void put_arguments(const struct copy_scope *s, const Warren__QueueRecord *r, struct buf *to)
 {
     static const char *const TYPE = "x-queue-type";
     struct span type;
     if (!table_find_string(bytes_of(r->arguments), TYPE, &type)) {
-        type = span_str(broker_vhost_queue_type(s->vhost));
+        type = span_str(default_type(s, r->auto_delete));
     }
     if (span_equal(type, span_str(r->type))) {
         buf_span_bytes(to, bytes_of(r->arguments));

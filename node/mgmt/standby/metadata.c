@@ -2,17 +2,16 @@
 // The table of the kinds, the items of a page, and what the subject does at a promotion (metadata.h).
 #include "node/mgmt/standby/metadata.h"
 #include "metastore/result_text.h"
-#include "node/base/cluster_time.h"
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/broker/policies/parameters.h"
 #include "node/link/copy.h"
 #include "node/link/link.h"
-#include "node/protocol/mqtt/copy.h"
+#include "node/mgmt/standby/node.h"
 #include "node/protocol/registry.h"
 #include <stdlib.h>
 
-const struct copy_kind *const metadata_kinds[METADATA_KINDS] = {
+static const struct copy_kind *const own_kinds[] = {
     &copy_vhost_kind,
     &copy_quota_kind,
     &copy_policy_kind,
@@ -25,14 +24,32 @@ const struct copy_kind *const metadata_kinds[METADATA_KINDS] = {
     &copy_binding_kind,
     &link_parameter_copy_kind,
     &link_state_copy_kind,
-    &mqtt_retained_copy_kind,
-    &mqtt_session_copy_kind,
 };
+enum { OWN_KINDS = sizeof(own_kinds) / sizeof(own_kinds[0]) };
 
-static void *service_of(struct mgmt *m, const struct copy_kind *kind)
+#define PROTOCOL "mqtt"  // The other kinds are its.
+
+static const struct copy_protocol *protocol_part(void)
 {
-    return kind->protocol ? m->config.protocol_service(m->config.ctx, 0, protocol_number(kind->protocol))
-                          : NULL;
+    return protocol_at(protocol_number(PROTOCOL))->copy;
+}
+
+static void *protocol_service(struct mgmt *m)
+{
+    return m->config.protocol_service(m->config.ctx, 0, protocol_number(PROTOCOL));
+}
+
+const struct copy_kind *metadata_kind(uint32_t kind)
+{
+    assert(kind < METADATA_KINDS);
+    return kind < OWN_KINDS ? own_kinds[kind] : protocol_part()->kinds[kind - OWN_KINDS];
+}
+
+bool metadata_is_of_users(uint32_t kind)
+{
+    const struct copy_kind *k = metadata_kind(kind);
+    return k == &copy_user_kind || k == &copy_user_quota_kind || k == &copy_permission_kind ||
+           k->depends_on_users;
 }
 
 struct copy_scope metadata_scope(struct mgmt *m, const char *vhost, uint32_t kind)
@@ -40,12 +57,7 @@ struct copy_scope metadata_scope(struct mgmt *m, const char *vhost, uint32_t kin
     return (struct copy_scope){.broker = m->broker,
                                .vhost = broker_vhost_find(m->broker, span_str(vhost)),
                                .name = vhost,
-                               .service = service_of(m, metadata_kinds[kind])};
-}
-
-int64_t metadata_time_ms(struct mgmt *m)
-{
-    return cluster_time_ms(session_service_config(m->config.sessions(m->config.ctx, 0))->clock);
+                               .service = kind < OWN_KINDS ? NULL : protocol_service(m)};
 }
 
 // ---- items ----
@@ -72,7 +84,7 @@ bool metadata_item_check(const struct metadata_item *item, struct buf *why)
     if (item->action != METADATA_PUT && item->action != METADATA_DELETE) {
         return true;
     }
-    const struct copy_kind *kind = metadata_kinds[item->kind];
+    const struct copy_kind *kind = metadata_kind(item->kind);
     struct buf reason = {0};
     const bool is_valid = kind->is_name(item->name) &&
                           (item->action == METADATA_DELETE || kind->check(item->name, item->value, &reason));
@@ -91,7 +103,7 @@ enum rc metadata_listing_next(struct metadata_listing *l, uint32_t kind, const s
 {
     if (reader_left(&l->unread) == 0 && !l->has_ended) {
         l->names.len = 0;
-        l->has_ended = !metadata_kinds[kind]->list(scope, &l->cursor, &l->names);
+        l->has_ended = !metadata_kind(kind)->list(scope, &l->cursor, &l->names);
         l->cursor.has_begun = true;
         l->unread = reader_of(buf_span(&l->names));
     }
@@ -119,8 +131,8 @@ json_t *standby_missing_plugins(struct mgmt *m, struct broker_vhost *v)
             used |= plugin_named(span_str(link_component_at(i)->plugin));
         }
     }
-    if (mqtt_copy_has_records(service_of(m, &mqtt_session_copy_kind), span_str(broker_vhost_info(v)->name))) {
-        used |= plugin_of_protocol(protocol_number(mqtt_session_copy_kind.protocol));
+    if (protocol_part()->has_records(protocol_service(m), span_str(broker_vhost_info(v)->name))) {
+        used |= plugin_of_protocol(protocol_number(PROTOCOL));
     }
     json_t *names = json_array();
     const struct plugin *p;
@@ -161,15 +173,14 @@ static void promote_sessions(void *ctx, const struct broker_result *noted)
         end_promotion(p, noted->rc);
         return;
     }
-    mqtt_copy_promote(service_of(p->mgmt, &mqtt_session_copy_kind), span_str(p->vhost), p->is_forced,
-                      end_promotion, p);
+    protocol_part()->promote(protocol_service(p->mgmt), span_str(p->vhost), p->is_forced, end_promotion, p);
 }
 
 static void promote(struct mgmt *m, const char *vhost, bool is_forced, mgmt_done_fn *done, void *ctx)
 {
     struct promotion *p = mem_alloc(sizeof(*p));
     *p = (struct promotion){m, mem_strndup(vhost, strlen(vhost)), is_forced, done, ctx};
-    copy_note_promotion(m->broker, vhost, metadata_time_ms(m), promote_sessions, p);
+    copy_note_promotion(m->broker, vhost, standby_time_ms(m), promote_sessions, p);
 }
 
 const struct standby_subject standby_metadata_subject = {

@@ -23,10 +23,10 @@ json_t *standby_missing_plugins(struct mgmt *m, struct broker_vhost *v);
 
 // The numbers of the kinds are sent. An object depends only on objects of earlier kinds.
 enum { METADATA_QUEUES = 8, METADATA_KINDS = 14 };
-extern const struct copy_kind *const metadata_kinds[METADATA_KINDS];
+const struct copy_kind *metadata_kind(uint32_t kind);
+bool metadata_is_of_users(uint32_t kind);  // A request with "wants_users" has these kinds listed again.
 // Its `vhost` is NULL if there is none.
 struct copy_scope metadata_scope(struct mgmt *m, const char *vhost, uint32_t kind);
-int64_t metadata_time_ms(struct mgmt *m);  // The cluster's.
 
 // The values are sent.
 enum metadata_action {

@@ -31,7 +31,7 @@ void backlog_add(struct backlog *b, const struct metadata_item *item)
 {
     forget(b, &b->puts[item->kind], item->name);
     forget(b, &b->deletions[item->kind], item->name);
-    if (item->action == METADATA_DELETE && !metadata_kinds[item->kind]->remove) {
+    if (item->action == METADATA_DELETE && !metadata_kind(item->kind)->remove) {
         return;
     }
     const size_t bytes = item->name.len + item->value.len;
@@ -76,7 +76,7 @@ static void resume(struct backlog *b);
 static void end_write(struct backlog *b, enum rc rc, const char *why)
 {
     if (rc != RC_OK) {
-        standby_fail(b->link, "a copy (%s) cannot be stored: %s", metadata_kinds[b->kind]->title,
+        standby_fail(b->link, "a copy (%s) cannot be stored: %s", metadata_kind(b->kind)->title,
                      escape_name(span_str(why)).text);
     }
     if (--b->writes == 0 && b->is_waiting) {
@@ -108,7 +108,7 @@ static void submit(struct backlog *b)
 static void put(struct backlog *b, const struct backlog_entry *e)
 {
     standby_act(b->link);
-    const enum copy_result result = metadata_kinds[b->kind]->put(&b->sink, e->name, e->value);
+    const enum copy_result result = metadata_kind(b->kind)->put(&b->sink, e->name, e->value);
     standby_act_no_more(b->link);
     b->writes += result == COPY_STARTED;
     if (result != COPY_WAITS) {
@@ -123,7 +123,7 @@ static void apply(struct backlog *b, const struct backlog_entry *e)
         return;
     }
     if (b->kind != METADATA_QUEUES || backlog_doomed_queue(b, e)) {
-        metadata_kinds[b->kind]->remove(&b->sink, e->name);
+        metadata_kind(b->kind)->remove(&b->sink, e->name);
     }
     if (b->pass == BACKLOG_DELETE) {
         forget(b, &b->deletions[b->kind], e->name);
@@ -132,7 +132,7 @@ static void apply(struct backlog *b, const struct backlog_entry *e)
 
 static void open_kind(struct backlog *b)
 {
-    const bool is_skipped = (b->pass == BACKLOG_PUT && metadata_kinds[b->kind]->is_position) ||
+    const bool is_skipped = (b->pass == BACKLOG_PUT && metadata_kind(b->kind)->is_position) ||
                             (b->pass == BACKLOG_DROP_OUTDATED && b->kind != METADATA_QUEUES);
     if (!is_skipped) {
         map_cursor_open(&b->entries, b->pass == BACKLOG_DELETE ? &b->deletions[b->kind] : &b->puts[b->kind]);
@@ -215,7 +215,7 @@ static void guard(struct copy_sink *sink, struct meta_command *command)
 static void notice(struct copy_sink *sink, struct span name, const char *phrase)
 {
     const struct backlog *b = backlog_of(sink);
-    standby_notice(b->link, "%s '%s' %s", metadata_kinds[b->kind]->title, escape_name(name).text, phrase);
+    standby_notice(b->link, "%s '%s' %s", metadata_kind(b->kind)->title, escape_name(name).text, phrase);
 }
 
 static bool will_replace(struct copy_sink *sink, struct span queue)

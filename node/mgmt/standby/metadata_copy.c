@@ -5,6 +5,7 @@
 #include "node/base/mem.h"
 #include "node/base/slice.h"
 #include "node/mgmt/standby/metadata_backlog.h"
+#include "node/mgmt/standby/node.h"
 #include "node/queue/queue_export.h"
 #include <stdlib.h>
 
@@ -34,6 +35,9 @@ struct copy {
     struct map listed;  // A set of the hashes of the names. A collision only keeps an object too long.
     struct metadata_listing sweep;
     size_t swept_bytes;  // What sweeps have added to the backlog, which the objects here bound.
+
+    struct copy_tap tap;
+    bool wants_users;  // Somebody else has changed or deleted a user of this vhost here.
 
     uint32_t probes;  // Of outdated copies.
     bool loses_messages;
@@ -171,7 +175,7 @@ static bool read_fields(struct copy *c)
     if (now_ms <= 0 || now_ms > TIME_MAX_MS) {
         return false;
     }
-    const int64_t ahead_ms = metadata_time_ms(standby_mgmt(c->link)) - now_ms;
+    const int64_t ahead_ms = standby_time_ms(standby_mgmt(c->link)) - now_ms;
     sink->ahead_ms = llabs(ahead_ms) < CLUSTER_TIME_STEP_MS ? 0 : ahead_ms;
     return copy_is_text(sink->origin) && copy_is_text(sink->origin_vhost) &&
            (is_last(c) || reader_left(&c->items) > 0);
@@ -198,7 +202,8 @@ static void on_page(void *copy, json_t *answer)
 void metadata_copy_define(void *copy)
 {
     struct copy *c = copy;
-    standby_ask(c->link, METADATA_VERB, json_object(), on_page, c);
+    standby_ask(c->link, METADATA_VERB, json_pack("{s:b}", "wants_users", c->wants_users), on_page, c);
+    c->wants_users = false;
 }
 
 // ---- replacing the queues that were declared again ----
@@ -259,10 +264,22 @@ void metadata_copy_delete(void *copy)
     backlog_apply(&c->backlog, BACKLOG_DELETE, end_step, c);
 }
 
+// Users belong to the cluster, so a passive vhost cannot refuse their changes.
+static void on_local_change(struct copy_tap *tap, const struct meta_change *change)
+{
+    struct copy *c = container_of(tap, struct copy, tap);
+    const struct copy_scope scope = metadata_scope(standby_mgmt(c->link), standby_vhost(c->link), 0);
+    const bool is_own = c->backlog.writes > 0 && metadata_is_of_users(c->backlog.kind);
+    struct buf name = {0};
+    c->wants_users |= !change || (!is_own && scope.vhost && copy_user_kind.name_of(&scope, change, &name));
+    buf_deinit(&name);
+}
+
 void *metadata_copy_create(struct standby_copy *link)
 {
     struct copy *c = mem_alloc(sizeof(*c));
-    *c = (struct copy){.link = link};
+    *c = (struct copy){.link = link, .tap.changing = on_local_change};
+    copy_tap_add(standby_mgmt(link)->broker, &c->tap);
     backlog_init(&c->backlog, link);
     map_init_u64(&c->listed);
     return c;
@@ -271,6 +288,7 @@ void *metadata_copy_create(struct standby_copy *link)
 void metadata_copy_destroy(void *copy)
 {
     struct copy *c = copy;
+    list_remove(&c->tap.link);
     backlog_deinit(&c->backlog);
     metadata_listing_reset(&c->sweep);
     map_deinit(&c->listed);

@@ -10,6 +10,7 @@
 #include "node/base/slice.h"
 #include "node/broker/watch.h"
 #include "node/mgmt/standby/metadata.h"
+#include "node/mgmt/standby/node.h"
 #include <stdlib.h>
 
 enum { NOTES_BYTES_MAX = 4 << 20, NOTE_OVERHEAD_BYTES = 64 };  // For each kind.
@@ -115,12 +116,12 @@ static void on_change(struct copy_tap *tap, const struct meta_change *change)
     const struct copy_scope scope = scope_of(s, 0);
     bool is_of_user = false;
     for (uint32_t kind = 0; change && !s->failure && kind < METADATA_KINDS; kind++) {
-        s->changes[kind].wants_listing |= is_of_user && metadata_kinds[kind]->depends_on_users;
+        s->changes[kind].wants_listing |= is_of_user && metadata_kind(kind)->depends_on_users;
         s->changed_name.len = 0;
-        if (metadata_kinds[kind]->name_of(&scope, change, &s->changed_name)) {
+        if (metadata_kind(kind)->name_of(&scope, change, &s->changed_name)) {
             const struct span name = buf_span(&s->changed_name);
             add_note(s, kind, name);
-            is_of_user |= metadata_kinds[kind] == &copy_user_kind;
+            is_of_user |= metadata_kind(kind) == &copy_user_kind;
             s->is_spoiled |= kind == METADATA_QUEUES && change->is_deleted && loses_part(s, &scope, name);
         }
     }
@@ -155,7 +156,7 @@ static void add_object(void *source, const struct span *value)
 
 static void read_object(struct source *s, const struct copy_scope *scope, struct span name)
 {
-    const struct copy_kind *kind = metadata_kinds[s->kind];
+    const struct copy_kind *kind = metadata_kind(s->kind);
     s->name.len = s->value.len = 0;
     buf_span_bytes(&s->name, name);
     if (kind->fetch) {
@@ -248,7 +249,7 @@ static bool fill_step(void *source)
     if (s->failure || s->is_fetching || s->kind == METADATA_KINDS || s->page.len >= STANDBY_BATCH_BYTES) {
         return false;
     }
-    if (metadata_kinds[s->kind]->is_position) {
+    if (metadata_kind(s->kind)->is_position) {
         add_next_position(s);
     } else {
         read_next(s);
@@ -269,7 +270,7 @@ static void answer_page(void *source, const struct broker_result *barrier)
     }
     json_t *answer = json_pack("{s:i, s:o, s:o, s:I, s:b, s:b}", "exit", EXIT_OK, "cluster",
                                json_base64(span_of(s->mgmt->config.cluster_id, CLUSTER_ID_BYTES)), "vhost",
-                               json_text(scope.name), "now_ms", (json_int_t)metadata_time_ms(s->mgmt),
+                               json_text(scope.name), "now_ms", (json_int_t)standby_time_ms(s->mgmt),
                                "is_last", s->kind == METADATA_KINDS, "spoiled", s->is_spoiled);
     json_attach(answer, buf_span(&s->page));
     s->page.len = 0;
@@ -295,6 +296,17 @@ static void fill_page(struct source *s)
     slice_start("reading definitions for a standby", fill_step, on_filled, s);
 }
 
+static void list_users(struct source *s)
+{
+    for (uint32_t kind = 0; kind < METADATA_KINDS; kind++) {
+        if (metadata_is_of_users(kind) && s->kind == 0) {
+            s->changes[kind].is_listed = true;
+        } else if (metadata_is_of_users(kind)) {
+            s->changes[kind].wants_listing = true;
+        }
+    }
+}
+
 static void read_page(struct mgmt_request *r)
 {
     struct standby_source *link = request_standby_source(r);
@@ -305,6 +317,9 @@ static void read_page(struct mgmt_request *r)
     if (s->request || (s->kind == METADATA_KINDS && !s->failure)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the request for definitions is out of order");
         return;
+    }
+    if (json_is_true(json_object_get(request_standby_fields(r), "wants_users"))) {
+        list_users(s);
     }
     s->request = r;
     s->removes = false;
@@ -317,7 +332,7 @@ static void read_page(struct mgmt_request *r)
 static void read_positions(struct source *s)
 {
     for (s->kind = 0; s->kind < METADATA_KINDS && !s->failure;) {
-        if (metadata_kinds[s->kind]->is_position) {
+        if (metadata_kind(s->kind)->is_position) {
             read_next(s);
         } else {
             s->kind++;
@@ -339,8 +354,7 @@ void metadata_source_marking(void *source, const struct standby_cut *cut)
     }
     for (uint32_t kind = 0; kind < METADATA_KINDS; kind++) {
         struct changes *c = &s->changes[kind];
-        c->is_listed |=
-            c->wants_listing || (metadata_kinds[kind]->is_position && reader_left(&s->unsent) > 0);
+        c->is_listed |= c->wants_listing || (metadata_kind(kind)->is_position && reader_left(&s->unsent) > 0);
         c->wants_listing = false;
     }
     s->round++;

@@ -26,6 +26,7 @@ json_t *standby_wire_parse(const struct standby_packet *p)
         json_decref(object);
         return NULL;
     }
+    json_object_del(object, "attachment");
     json_attach(object, p->attachment);
     return object;
 }

@@ -136,9 +136,8 @@ static void session_remove(struct copy_sink *s, struct span name)
     }
 }
 
-const struct copy_kind mqtt_session_copy_kind = {
+static const struct copy_kind session_kind = {
     .title = "MQTT session",
-    .protocol = "mqtt",
     .name_of = session_name_of,
     .list = session_list,
     .read = session_read,
@@ -265,9 +264,8 @@ static void retained_remove(struct copy_sink *s, struct span name)
     mqtt_retained_clear(&s->command, span_str(s->scope.name), name);
 }
 
-const struct copy_kind mqtt_retained_copy_kind = {
+static const struct copy_kind retained_kind = {
     .title = "retained message",
-    .protocol = "mqtt",
     .name_of = retained_name_of,
     .list = retained_list,
     .fetch = retained_fetch,
@@ -279,7 +277,7 @@ const struct copy_kind mqtt_retained_copy_kind = {
 
 // ---- promotion ----
 
-bool mqtt_copy_has_records(const struct mqtt_service *s, struct span vhost)
+static bool has_records(const void *s, struct span vhost)
 {
     return mqtt_store_usage(s, vhost, MQTT_SESSIONS).count > 0 || mqtt_retained_usage(s, vhost).count > 0;
 }
@@ -356,11 +354,15 @@ static void promote_more(void *ctx, const struct meta_result *last)
     slice_start("promoting MQTT sessions", promote_next, submit_promoted, p);
 }
 
-void mqtt_copy_promote(struct mqtt_service *s, struct span vhost, bool is_forced, mqtt_done_fn *done,
-                       void *ctx)
+// Sessions that were connected are offline from now on. After a forced promotion, packet ids may be ahead of
+// the queues, so they are dropped, as are the wills.
+static void promote(void *s, struct span vhost, bool is_forced, mqtt_done_fn *done, void *ctx)
 {
     struct promotion *p = mem_alloc(sizeof(*p));
     *p = (struct promotion){.service = s, .is_forced = is_forced, .done = done, .ctx = ctx};
     mqtt_store_open(s, vhost, MQTT_SESSIONS, &p->sessions);
     promote_more(p, &(struct meta_result){.rc = RC_OK});
 }
+
+static const struct copy_kind *const kinds[] = {&retained_kind, &session_kind};
+const struct copy_protocol mqtt_copy = {.kinds = kinds, .has_records = has_records, .promote = promote};

@@ -4,6 +4,7 @@
 #include "node/net/websocket.h"
 #include "node/plugin/plugin.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/copy.h"
 #include "node/protocol/registry.h"
 
 enum { PREFETCH_MAX = 10000 };
@@ -277,5 +278,6 @@ const struct protocol_type mqtt_protocol_type = {
     .counters = counters,
     .counters_count = sizeof(counters) / sizeof(counters[0]),
     .count = count,
+    .copy = &mqtt_copy,
     .verbs = verbs,
 };
