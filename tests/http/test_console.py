@@ -25,7 +25,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "shovels", "federation", "connections",
          "channels", "consumers", "super-streams", "stream-publishers", "stream-consumers",
          "vhosts", "users", "permissions", "authentication", "limits", "quotas", "tracing", "definitions",
-         "retained", "mqtt-sessions", "find"]
+         "retained", "mqtt-sessions", "find", "standby"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 
 
@@ -552,6 +552,28 @@ def test_shovels_show_their_error_and_move_messages(page, api, cluster):
     assert (site.ready("to-move"), site.ready("moved")) == (0, 2)
     for queue in ("to-move", "moved"):
         site.delete("queues", "/", queue)
+
+
+def test_a_standby_is_started_and_promoted(page, api, cluster):
+    primary = Site(cluster, "main-site")
+    primary.queue("orders")
+    primary.publish("", "orders", b"one")
+    page.open("standby")
+    page.act("Start a standby", vhost=MARKUP, uri=primary.uri(login="guest:not-the-password"))
+    page.see("down", "table")
+    assert MARKUP in page.text() and "not-the-password" not in page.text()
+    page.expected = ["4\\d\\d"]
+    page.act("Promote", refusal="incomplete")
+    page.act("Start a standby", vhost=MARKUP, uri=primary.uri())
+    page.see("following", "table")
+    page.act("Promote")
+    page.see("promoted", "table")
+    page.see("handed_over", "table")
+    assert Site(cluster, MARKUP).bodies("orders", b"one") == [b"one"]
+    page.act("Forget")
+    page.miss("promoted", "table")
+    for vhost in (MARKUP, primary.vhost):
+        api.expect(204, "DELETE", path("vhosts", vhost))
 
 
 def test_federation_shows_a_links_error_and_never_its_password(page, api, cluster):
