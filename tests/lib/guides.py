@@ -25,21 +25,23 @@ def on_this_machine(cluster, directory, text):
 
 
 @contextlib.contextmanager
-def tls_cluster(directory):
-    """Three nodes with the guide's tls.conf. Their certificates are in `directory`/tls."""
-    run(f"{build}/warren", "--trial-certificates", directory / "tls", "node,localhost")
+def tls_cluster(directory, count=3):
+    """Nodes with the guide's tls.conf. Their certificates are in `directory`/tls."""
+    nodes = [f"n{i}" for i in range(1, count + 1)]
+    if not (directory / "tls").exists():
+        run(f"{build}/warren", "--trial-certificates", directory / "tls", "node,localhost")
     settings, = [text for _, text in blocks("operating/cluster.md", "ini") if "listeners.ssl" in text]
     settings = settings.replace("/etc/warren", str(directory)).replace("= 5671", "= 127.0.0.1:5671")
     settings += "management.ssl.ip = 127.0.0.1\nprometheus.ssl.ip = 127.0.0.1\n"
-    with Cluster(3) as cluster:
+    with Cluster(count) as cluster:
         cluster.do("stop-all")
-        for node in ("n1", "n2", "n3"):
+        for node in nodes:
             path = Path(cluster.root, f"{node}.conf")
             own = re.sub(rf"\b({'|'.join(TLS_PORTS)})$", lambda m: str(cluster.port(node, TLS_PORTS[m[0]])),
                          settings, flags=re.M)
             path.write_text(re.sub(r"^[\w.]+\.tcp\..*\n", "", path.read_text(), flags=re.M) + own)
             cluster.do("start", node)
-        for node in ("n1", "n2", "n3"):
+        for node in nodes:
             cluster.do("await", node)
-            cluster.ctl(node, "await_online_nodes", "3")
+            cluster.ctl(node, "await_online_nodes", count)
         yield cluster

@@ -67,13 +67,30 @@ def test_the_examples_print_what_the_guide_shows(guide, cluster, tmp_path):
     follow(guide, cluster, with_ports, tmp_path)
 
 
+def follow_with_other_sites(guide, cluster, directory):
+    """The first line of each example says where it runs."""
+    with tls_cluster(directory, 1) as standby, Cluster(1) as test:
+        sites = {"# On host1": cluster, "# On dr1": standby, "# On a test cluster": test}
+
+        def adapt(text):
+            site = sites[text.partition("\n")[0]]
+            text = on_this_machine(cluster, directory, text)
+            text = text.replace("dr1:5671", f"localhost:{standby.port('n1')}")
+            return f"WARREN_CONTROL_SOCKET={site.root}/n1/control.sock\n{text}"
+
+        follow(guide, cluster, adapt, directory)
+
+
 def test_each_guide_for_operators_works_after_the_one_before(tmp_path):
     table = Path(sandbox.TOP, "README.md").read_text().partition("## Manual")[2]
     in_order = list(dict.fromkeys(re.findall(r"operating/[\w-]+\.md", table)))
     assert sorted(in_order) == [guide for guide in GUIDES if guide.startswith("operating/")]
     with tls_cluster(tmp_path) as cluster:
         for guide in in_order:
-            follow(guide, cluster, functools.partial(on_this_machine, cluster, tmp_path), tmp_path)
+            if guide == "operating/standby.md":
+                follow_with_other_sites(guide, cluster, tmp_path)
+            else:
+                follow(guide, cluster, functools.partial(on_this_machine, cluster, tmp_path), tmp_path)
 
 
 def test_a_guide_says_how_to_install_its_client():
