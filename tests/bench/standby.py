@@ -32,7 +32,8 @@ class Meter:
 
     def memory_mb(self) -> float:
         """Of the largest node."""
-        return max(int((f / "status").read_text().split("RssAnon:")[1].split()[0]) for f in self.folders) / 1000
+        texts = [(f / "status").read_text() for f in self.folders]
+        return max(int(text.split("RssAnon:")[1].split()[0]) for text in texts) / 1000
 
 
 class Bench:
@@ -72,8 +73,9 @@ class Bench:
     def fill(self) -> None:
         queues = [{"name": f"idle-{i}", "durable": True, "arguments": {"x-queue-type": "quorum"}}
                   for i in range(self.options.queues)]
-        Api(self.primary.broker, timeout_s=900).expect(204, "POST", path("definitions", "shop"), {"queues": queues})
-        self.run("Fill the backlog", self.load("backlog", self.options.backlog, "-y", "0"), self.options.backlog)
+        api, count = Api(self.primary.broker, timeout_s=900), self.options.backlog
+        api.expect(204, "POST", path("definitions", "shop"), {"queues": queues})
+        self.run("Fill the backlog", self.load("backlog", count, "-y", "0"), count)
 
     def run_all(self, uri: str) -> None:
         options, second = self.options, self.standby.broker
@@ -88,7 +90,8 @@ class Bench:
         self.is_following = True
         self.run("Idle", ["sleep", "5"])
         count = options.rate * 10
-        self.run("Steady rate, all copied", self.load("backlog", count, "-y", "0", "-r", str(options.rate)), count)
+        steady = self.load("backlog", count, "-y", "0", "-r", str(options.rate))
+        self.run("Steady rate, all copied", steady, count)
         self.run("Highest rate, followed", fastest, options.backlog)
         self.is_following = False
         self.run("Promotion", [f"{build}/warrenctl", "--socket", f"{second.root}/n1/control.sock",

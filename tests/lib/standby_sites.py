@@ -27,12 +27,12 @@ def bodies(*bounds):
 class Line:
     """Relays connections to each node of a cluster. `requests` and `answers` may change what passes."""
 
-    def __init__(self, cluster, kind="amqp"):
+    def __init__(self, cluster):
         self.requests = self.answers = lambda data: data
         self.is_cut, self.answer_bytes, self.sockets = False, 0, []
         self.listeners = {node: socket.create_server(("127.0.0.1", 0)) for node in nodes_of(cluster)}
         for node, listener in self.listeners.items():
-            threading.Thread(target=self.accept, args=(listener, cluster.port(node, kind)), daemon=True).start()
+            threading.Thread(target=self.accept, args=(listener, cluster.port(node)), daemon=True).start()
 
     def accept(self, listener, port):
         with contextlib.suppress(OSError):

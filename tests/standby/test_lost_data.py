@@ -125,7 +125,7 @@ def test_a_queue_whose_majority_is_lost(verb):
     with own_pair(3) as pair:
         first = pair.primary.broker
         declare_through(pair.primary, "n1", "pair", "quorum", **{"x-quorum-initial-group-size": 1})
-        pair.primary.ctl("add_member", "pair", "n3@localhost", "voter")
+        pair.primary.ctl("add_member", "pair", "n3@localhost", "--membership", "voter")
         pair.follow()
         first.do("kill", "n3")
         replace(first, "n3")

@@ -9,7 +9,7 @@ from http_api import path
 from standby_sites import KINDS, bodies, nodes_of, own_pair
 from waiting import wait_until
 from wall_clock import DAY_MS, WallClock
-from warren import Consumer, Publisher
+from warren import Consumer, Publisher, log_phrase
 
 PLANNED_STEPS = [b"standby_left_out", b"standby_freeze", b'"is_frozen":true', b"standby_hand_over"]
 
@@ -35,7 +35,7 @@ def test_a_planned_promotion_under_load_loses_nothing(pair):
         primary.publish("", "groups", *bodies(key * 10, key * 10 + 10), headers={"key": key})
     primary.publish("", "delayed", b"later", headers={"x-delay": DAY_MS})
     primary.publish("", "auto", *bodies(5))
-    holders = [started(Consumer(primary, "n1", queue, 3, ack=False)) for queue in ("auto", "groups", "classic")]
+    holders = [started(Consumer(primary, "n1", q, 3, ack=False)) for q in ("auto", "groups", "classic")]
     worker = started(Consumer(primary, "n1", "quorum", 1))
     publishers = [started(Publisher(primary, nodes_of(primary.broker)[-1], kind, rate=200)) for kind in KINDS]
     wait_until(lambda: all(len(p.confirmed) > 50 for p in publishers) and all(c.got for c in holders))
@@ -155,9 +155,14 @@ def when_passing(line, text, action):
 @contextlib.contextmanager
 def promoting_under_load(pair, node="n1"):
     """The promotion must succeed in the end, and bring all that the primary has ever confirmed."""
+    def promote():
+        done = pair.standby.ctl("promote_standby", check=False)
+        assert done.returncode == 0 or "is unreachable" in done.stderr, done.stderr
+        return done.returncode == 0
+
     publishers = [started(Publisher(pair.primary, node, kind, rate=50)) for kind in KINDS]
     with ThreadPoolExecutor() as pool:
-        promotion = pool.submit(pair.promote)
+        promotion = pool.submit(wait_until, promote, "the promotion")
         yield
         promotion.result()
     wait_until(lambda: all(p.ended.is_set() for p in publishers), "the clients' end")
@@ -216,6 +221,21 @@ def test_a_promotion_survives_a_silent_node_of_the_primary_at_each_step(step):
             wait_until(lambda: "n1@localhost" not in first.json("n2", "cluster_status")["running_nodes"])
             assert step == b"standby_hand_over" or not pair.standby.is_open()
             first.do("resume", "n1")
+
+
+@pytest.mark.long
+def test_a_primary_does_not_freeze_beside_a_silent_node_but_does_beside_a_stopped_one():
+    with own_pair(3) as pair:
+        first = pair.primary.broker
+        pair.fill()
+        pair.follow(nodes=["n1"])
+        first.do("pause", "n3")
+        wait_until(lambda: "n3@localhost" not in first.json("n1", "cluster_status")["running_nodes"])
+        pair.standby.catch_up()
+        assert "n3@localhost is unreachable" in pair.standby.refusal("promote_standby")
+        assert log_phrase("begins to hand over") not in first.do("logs", "n1").stdout
+        with promoting_under_load(pair):
+            first.do("kill", "n3")
 
 
 @pytest.mark.long

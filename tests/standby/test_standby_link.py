@@ -11,7 +11,7 @@ from certificates import Identity
 from http_api import Api, path
 from standby_sites import KINDS, Pair, StandbySite, add_user, bodies, nodes_of, own_pair
 from waiting import wait_until
-from warren import Cluster, build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 
 def logs_of(cluster):
@@ -25,7 +25,7 @@ def test_a_wrong_password_deletes_nothing_and_is_shown_nowhere(pair):
     pair.start("--overwrite", login="guest:mistyped")
     row = pair.standby.await_state("down", "ACCESS_REFUSED")
     assert pair.standby.counts() == {"old": 1}
-    assert "mistyped" not in str(row) + logs_of(pair.standby.broker) + str(pair.standby.api.get("definitions"))
+    assert "mistyped" not in str([row, logs_of(pair.standby.broker), pair.standby.api.get("definitions")])
     assert "incomplete" in pair.standby.refusal("promote_standby", "--force")
     pair.follow()
     assert pair.standby.counts() == dict.fromkeys(KINDS, 10)
@@ -65,6 +65,12 @@ def test_a_primary_of_another_size_is_followed_over_tls(box, second_site, tmp_pa
         pair.standby.await_state("following")
         pair.promote()
         assert [pair.standby.contents(kind) for kind in KINDS] == [bodies(10)] * 3
+
+
+def test_an_earlier_release_is_named_as_no_primary(single):
+    with Cluster(1, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as old, Pair(old, single) as pair:
+        pair.start()
+        pair.standby.await_state("down", "0.6.0 or later")
 
 
 def test_a_damaged_batch_changes_nothing(pair):
@@ -188,8 +194,8 @@ def disk_bytes(cluster):
 @pytest.mark.long
 @pytest.mark.parametrize("nodes", [1, 3])
 @pytest.mark.parametrize("trouble", ["cut", "stuck"])
-def test_what_passes_during_an_outage_is_neither_kept_nor_sent(nodes, trouble):
-    megabytes, is_over = 1000, threading.Event()
+def test_a_gigabyte_that_passes_during_an_outage_is_neither_kept_nor_sent(nodes, trouble):
+    is_over = threading.Event()
     with own_pair(nodes) as pair:
         pair.fill(0)
         pair.follow()
@@ -197,9 +203,9 @@ def test_what_passes_during_an_outage_is_neither_kept_nor_sent(nodes, trouble):
             pair.line.cut()
         else:
             pair.line.answers = lambda data: data if b"next_group" not in data or is_over.wait() else b""
-        used, sent, count = disk_bytes(pair.primary.broker), pair.line.answer_bytes, str(megabytes * 10)
-        subprocess.run([f"{build}/warren-perf", "-h", pair.primary.uri(), "-u", "quorum", "-p", "-f", "persistent",
-                        "-s", "100000", "-c", "20", "-C", count, "-D", count], check=True, capture_output=True)
+        used, sent = disk_bytes(pair.primary.broker), pair.line.answer_bytes
+        load = "-u quorum -p -f persistent -s 100000 -c 20 -C 10000 -D 10000".split()
+        subprocess.run([f"{build}/warren-perf", "-h", pair.primary.uri(), *load], check=True)
         wait_until(lambda: disk_bytes(pair.primary.broker) < used + (80 << 20), "the disk to be freed", 120)
         is_over.set()
         pair.line.heal()

@@ -16,7 +16,7 @@ enum {
 struct held_cut {
     struct mgmt *mgmt;
     char vhost[META_NAME_MAX + 1];
-    uint64_t token, completed;
+    uint64_t token;
     enum standby_cut_step step;  // The last one.
     uint32_t idle_checks;
     struct mgmt_timer timer;
@@ -30,7 +30,7 @@ struct visit {
 static void visit_worker(void *ctx, uint32_t worker)
 {
     const struct held_cut *h = &((struct visit *)ctx)->cut;
-    const struct standby_cut cut = {h->vhost, h->token, h->completed};
+    const struct standby_cut cut = {h->vhost, h->token};
     const struct standby_subject *subject;
     for (uint32_t i = 0; (subject = standby_subject_at(i)); i++) {
         if (subject->cut) {
@@ -62,13 +62,11 @@ static void take_step(struct held_cut *h, enum standby_cut_step step, struct mgm
 static void check(void *ctx)
 {
     struct held_cut *h = ctx;
-    const bool is_idle = ++h->idle_checks > IDLE_CHECKS;
-    if (h->step == STANDBY_CUT_RELEASE && is_idle) {
-        take_step(h, STANDBY_CUT_FORGET, NULL);
+    if (h->step == STANDBY_CUT_RELEASE) {
         free(map_remove_bytes(&standby_node(h->mgmt)->cuts, span_str(h->vhost)));
         return;
     }
-    if (h->step < STANDBY_CUT_RELEASE && (is_idle || (h->mgmt->config.alarms->own & ALARM_DISK))) {
+    if (++h->idle_checks > IDLE_CHECKS || (h->mgmt->config.alarms->own & ALARM_DISK)) {
         take_step(h, STANDBY_CUT_RELEASE, NULL);
     }
     mgmt_after(h->mgmt, CHECK_MS, check, h, &h->timer);
@@ -85,7 +83,6 @@ static void mark(struct mgmt_request *r, struct held_cut *h, const char *vhost)
         take_step(h, STANDBY_CUT_RELEASE, NULL);
     }
     h->token = wire_number(r->request, "cut");
-    h->completed = wire_number(r->request, "completed");
     mgmt_timer_cancel(&h->timer);
     mgmt_after(h->mgmt, CHECK_MS, check, h, &h->timer);
     take_step(h, STANDBY_CUT_MARK, r);
@@ -134,7 +131,6 @@ static json_t *step_request(const struct standby_cut *cut, const char *step)
     json_t *request = standby_request("local_standby_cut", cut->vhost);
     json_object_set_new(request, "step", json_string(step));
     wire_set_number(request, "cut", cut->token);
-    wire_set_number(request, "completed", cut->completed);
     return request;
 }
 

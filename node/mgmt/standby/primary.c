@@ -194,8 +194,3 @@ void *standby_source_state(const struct standby_source *s)
 {
     return s->state;
 }
-
-const struct standby_cut *standby_source_cut(const struct standby_source *s)
-{
-    return &s->primary->cut;
-}

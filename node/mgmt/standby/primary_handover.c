@@ -98,6 +98,40 @@ static void refuse_handover(struct mgmt_request *r, const struct standby_record 
     mgmt_answer(r, json_pack("{s:i, s:o}", "exit", EXIT_OK, "refusal", why));
 }
 
+struct silent_node {
+    struct mgmt *mgmt;
+    uint32_t node_id;  // 0 if there is none.
+};
+
+static void note_if_silent(void *ctx, const struct broker_node *n)
+{
+    struct silent_node *s = ctx;
+    if (!node_is_up(s->mgmt, n->node_id) && !node_view(s->mgmt, n->node_id).is_stopped) {
+        s->node_id = n->node_id;
+    }
+}
+
+// The freezing would wait for a silent node in vain, and keep the clients out meanwhile.
+static void begin_handover(const struct primary *p, struct mgmt_request *r, struct standby_record *record)
+{
+    struct silent_node silent = {.mgmt = p->mgmt};
+    broker_node_each(p->mgmt->broker, note_if_silent, &silent);
+    if (silent.node_id != 0) {
+        json_t *why =
+            json_sprintf("node %s is unreachable, and may still serve clients. Bring it back or forget it",
+                         node_name_of(p->mgmt, silent.node_id));
+        mgmt_answer(r, json_pack("{s:i, s:o}", "exit", EXIT_OK, "refusal", why));
+        return;
+    }
+    log_notice("vhost '%s' begins to hand over to its standby", escape_name(span_str(p->vhost)).text);
+    record->status.state = VHOST_SETTLING;
+    record->followed.handover = wire_number(request_standby_fields(r), "epoch");
+    record->followed.deadline_ms = standby_time_ms(p->mgmt) + STANDBY_HANDOVER_MS;
+    record->followed.exclude = p->exclusion.pattern.text;
+    record->followed.refusal = standby_field("");
+    standby_record_write(p->mgmt->broker, p->vhost, record, mgmt_broker_done, r);
+}
+
 // The standby repeats it until the vhost is frozen.
 static void standby_freeze(struct mgmt_request *r)
 {
@@ -110,13 +144,7 @@ static void standby_freeze(struct mgmt_request *r)
     const uint64_t attempt = wire_number(request_standby_fields(r), "epoch");
     const enum vhost_state state = record.status.state;
     if (attempt > record.followed.handover && (state == VHOST_OPEN || state == VHOST_REOPENING)) {
-        log_notice("vhost '%s' begins to hand over to its standby", escape_name(span_str(p->vhost)).text);
-        record.status.state = VHOST_SETTLING;
-        record.followed.handover = attempt;
-        record.followed.deadline_ms = standby_time_ms(p->mgmt) + STANDBY_HANDOVER_MS;
-        record.followed.exclude = p->exclusion.pattern.text;
-        record.followed.refusal = standby_field("");
-        standby_record_write(p->mgmt->broker, p->vhost, &record, mgmt_broker_done, r);
+        begin_handover(p, r, &record);
     } else if (attempt == record.followed.handover && state >= VHOST_SETTLING && state <= VHOST_HANDED_OVER) {
         mgmt_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "is_frozen", state >= VHOST_FROZEN));
     } else {

@@ -160,7 +160,6 @@ static void standby_end(struct mgmt_request *r)
     progress.fields.is_whole = wire_flag(fields, "is_whole");
     progress.fields.bytes_behind = wire_number(fields, "bytes_behind");
     if (wire_flag(fields, "is_complete")) {
-        p->cut.completed = p->cut.token;
         progress.fields.rounds++;
         progress.fields.recovery_point_ms = p->marked_ms;
         progress.fields.condition = STANDBY_IS(FOLLOWING);

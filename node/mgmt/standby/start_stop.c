@@ -155,6 +155,8 @@ static void start_with_plan(void *ctx)
     const enum vhost_state state = record.status.state;
     if (state == VHOST_STANDBY) {
         s->plan.len = s->queues = 0;
+        buf_printf(&s->plan,
+                   "Only the options change. What is copied stays until recopy_standby gives it up.\n");
     }
     if (state == VHOST_MOVING_IN || state == VHOST_MOVING_OUT) {
         mgmt_fail(r, RC_CONFLICT, EXIT_DATAERR, "migrate is moving this vhost");

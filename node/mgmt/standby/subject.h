@@ -31,14 +31,11 @@ enum standby_cut_step {
     STANDBY_CUT_MARK,     // The previous cut of the vhost has been released.
     STANDBY_CUT_CLOSE,    // Every node that is asked to close has marked.
     STANDBY_CUT_RELEASE,  // The round has ended, in any way.
-    STANDBY_CUT_FORGET,   // After a release: no round has come for a long time, so stop keeping notes.
 };
 
 struct standby_cut {
     const char *vhost;  // Its name on the primary.
     uint64_t token;     // It is positive as an int64_t, and rises from round to round on one connection.
-    uint64_t
-        completed;  // The token of the last round that the standby has completed on this connection, or 0.
 };
 
 // What the leaders on one worker report about the role that they should have.
@@ -150,6 +147,4 @@ bool standby_source_excludes(struct standby_source *s, struct span queue);
 // NULL: it did not come over the link (answered). The source is valid until the request is answered.
 struct standby_source *request_standby_source(struct mgmt_request *r);
 void *standby_source_state(const struct standby_source *s);  // From source_create.
-const struct standby_cut *
-standby_source_cut(const struct standby_source *s);      // The latest. Its token may be 0.
-json_t *request_standby_fields(struct mgmt_request *r);  // Borrowed. It is an object.
+json_t *request_standby_fields(struct mgmt_request *r);      // Borrowed. It is an object.
