@@ -12,7 +12,7 @@
 // ---- positions ----
 
 // In the order of the encoding. The index of a field is also its key in the tracking.
-enum { POSITION_FIELDS = 6 };
+#define POSITION_FIELDS 6
 
 static uint64_t *field_at(struct stream_position *p, uint8_t index)
 {

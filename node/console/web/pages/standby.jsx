@@ -137,7 +137,10 @@ export function StandbyPage() {
     /** @type {import("../ui/table.jsx").Column<Standby>[]} */
     const columns = [
         { label: "Virtual host", cell: (s) => twoLines(<b>{s.vhost}</b>, `${s.role} of ${s.peer}`) },
-        { label: "State", cell: (s) => twoLines(<State state={s.state} />, s.incomplete ? "incomplete" : "") },
+        {
+            label: "State",
+            cell: (s) => twoLines(<State state={s.state} />, s.incomplete ? "incomplete" : ""),
+        },
         { label: "Recovery point", cell: recoveryPoint },
         {
             label: "Behind",
