@@ -125,6 +125,7 @@ def test_a_deletion_after_the_cut_keeps_the_round_from_removing_anything(pair):
     assert seen[0] == (False, ["work"]) and seen[-1] == (True, [])
 
 
+@pytest.mark.long
 def test_too_many_changes_are_listed_again(pair):
     pair.primary.queue("q" * 255, "amq.topic", "old")
     pair.primary.exchange("x" * 255, "direct")

@@ -32,14 +32,16 @@ def store_offset(side, offset):
         assert client.query_offset("reader", "s") == (Code.OK, offset)
 
 
-def read(side, until, properties=None):
+def read(side, until, properties=None, offset="first"):
     """The offset, timestamp and body of each message."""
     with side.streams() as client:
-        assert client.subscribe(1, "s", properties=properties) == Code.OK
+        assert client.subscribe(1, "s", offset, properties=properties) == Code.OK
         found = []
         while not found or found[-1][2] != until:
             chunk = client.next_chunk()
-            found += [(chunk.first_offset + i, chunk.timestamp, b) for i, b in enumerate(chunk.bodies())]
+            found.append((chunk.first_offset, chunk.timestamp, chunk.bodies()[0]))
+            if len(chunk.messages) > 1:  # Before a large gap, chunks are joined under the first timestamp.
+                return found + read(side, until, properties, chunk.first_offset + 1)
         return found
 
 
