@@ -174,6 +174,7 @@ struct queue_session *stream_session_open(struct stream_sessions *all, const str
         .head = {.ops = &OPS, .ctx = ctx}, .all = all, .callbacks = callbacks, .stream = target->group};
     list_add_tail(&all->all, &s->link);
     list_init(&s->due_link);
+    list_init(&s->closing_link);
     list_init(&s->waits);
     list_init(&s->consumers);
     return stream_session_handle(s);
@@ -189,6 +190,7 @@ static void session_free(struct stream_session *s)
     }
     list_remove(&s->link);
     list_remove(&s->due_link);
+    list_remove(&s->closing_link);
     free(s);
 }
 
@@ -206,6 +208,8 @@ static void session_run(struct stream_session *s)
         session_free(s);
     } else if (s->is_closed) {
         stream_session_free_consumers(s);
+        list_remove(&s->closing_link);
+        list_add_tail(&s->all->closing, &s->closing_link);
     }
 }
 
@@ -230,6 +234,7 @@ struct stream_sessions *stream_sessions_create(struct stream_service *streams, c
         .streams = streams, .clock = clock, .watcher = {.changed = on_stream_changed, .ctx = all}};
     list_init(&all->all);
     list_init(&all->due);
+    list_init(&all->closing);
     stream_watch(streams, &all->watcher);
     return all;
 }
@@ -251,6 +256,12 @@ void stream_sessions_destroy(struct stream_sessions *all)
 void stream_sessions_turn(struct stream_sessions *all)
 {
     enum { SLICE_MS = 10 };
+    // A wait is given up without a call, and a passive stream sends no confirm that would show it. So each
+    // turn looks at one closed session. Its publisher's attempts bring the turns.
+    struct list *closing = list_pop(&all->closing);
+    if (closing) {
+        stream_session_mark_due(list_entry(closing, struct stream_session, closing_link));
+    }
     if (list_is_empty(&all->due)) {
         return;
     }

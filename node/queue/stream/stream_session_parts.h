@@ -13,8 +13,9 @@ enum { STREAM_SESSION_BUFFER_KEEP_BYTES = 64 << 10 };  // A larger scratch buffe
 struct stream_sessions {
     struct stream_service *streams;
     const struct clock *clock;
-    struct list all;  // stream_session.link
-    struct list due;  // stream_session.due_link
+    struct list all;      // stream_session.link
+    struct list due;      // stream_session.due_link
+    struct list closing;  // stream_session.closing_link: closed, and waited for when last seen.
     struct stream_watcher watcher;
     struct buf delivered_header;  // Of the message that is being delivered.
     struct buf scratch;
@@ -24,7 +25,7 @@ struct stream_session {
     struct queue_session_head head;
     struct stream_sessions *all;
     const struct queue_callbacks *callbacks;
-    struct list link, due_link;
+    struct list link, due_link, closing_link;
     uint64_t stream;
     struct stream_publisher *publisher;  // NULL until the first publish.
     uint64_t published, confirmed;       // Sequence numbers.
