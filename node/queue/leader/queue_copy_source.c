@@ -200,8 +200,7 @@ static uint16_t flags_of(const struct queue_copy_source *s, const struct queue_c
 {
     const bool is_remembered = s->window_ms > 0 && !(c->fixed.flags & QUEUE_FLAG_MAY_BE_REPEATED) &&
                                s->now_ms - c->fixed.stamp_ms <= s->window_ms + QUEUE_CLOCK_MARGIN_MS;
-    return (uint16_t)(QUEUE_COPY_FLAGS | (c->fixed.flags & QUEUE_COPY_OPTIONAL_FLAGS) |
-                      (is_remembered ? 0 : QUEUE_FLAG_SKIPS_DEDUPLICATION));
+    return queue_copy_flags(c->fixed.flags | (is_remembered ? 0 : QUEUE_FLAG_SKIPS_DEDUPLICATION));
 }
 
 bool queue_copy_source_put_message(struct queue_copy_source *s, const struct queue_copied *m,

@@ -1,10 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/queue/wire/queue_copy_batch.h"
 #include "node/base/crc32c.h"
+#include "node/base/feature.h"
 #include "node/base/varint.h"
 #include "proto/amqp09/table.h"
 
 enum { MESSAGE_BYTES_MAX = LIMIT_MESSAGE_BYTES_MAX + (16 << 20) };  // With its keys and its header.
+
+uint16_t queue_copy_flags(uint16_t flags)
+{
+    const uint16_t own = flags & (QUEUE_FLAG_HAS_PRIORITY | QUEUE_FLAG_SKIPS_DEDUPLICATION);
+    return own | QUEUE_FLAG_PERSISTENT | queue_level_flags(feature_level(FEATURE_EXACT_RESTORE));
+}
 
 void queue_id_range_put(struct buf *to, uint64_t *last, struct queue_id_range range)
 {
@@ -69,7 +76,7 @@ static bool is_message(struct span payload, struct queue_command *c)
 {
     return queue_command_decode(payload, c) == RC_OK && c->fixed.kind == QUEUE_COMMAND_ENQUEUE &&
            queue_command_is_copy(c) && c->fixed.version == QUEUE_COMMAND_VERSION &&
-           (c->fixed.flags & ~QUEUE_COPY_OPTIONAL_FLAGS) == QUEUE_COPY_FLAGS;
+           c->fixed.flags == queue_copy_flags(c->fixed.flags);
 }
 
 static enum rc check_additions(struct reader *r, const struct queue_copy_head_wire *head)

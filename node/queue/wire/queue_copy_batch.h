@@ -20,11 +20,7 @@ enum {
     QUEUE_COPY_RECORD_MESSAGE = 16,  // The whole command.
     QUEUE_COPY_RECORD_GONE = 17,     // Ascending ranges of ids that the primary no longer has.
 };
-// The flags of a message in a batch: those that it always has, and those that it may have.
-enum {
-    QUEUE_COPY_FLAGS = QUEUE_FLAG_PERSISTENT | QUEUE_FLAG_THIRD_LEVEL | QUEUE_FLAG_FOURTH_LEVEL,
-    QUEUE_COPY_OPTIONAL_FLAGS = QUEUE_FLAG_HAS_PRIORITY | QUEUE_FLAG_SKIPS_DEDUPLICATION,
-};
+uint16_t queue_copy_flags(uint16_t flags);  // What a message with these flags has in a batch.
 
 struct queue_id_range {
     uint64_t first, last;
