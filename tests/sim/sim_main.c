@@ -35,7 +35,7 @@ static_assert(sizeof(struct report) <= PIPE_BUF, "a report is written whole");
 static bool is_garbled;          // Streams only, and their packets arrive with wrong bytes.
 static bool is_streams_only;     // Otherwise one seed in seven runs streams.
 static bool is_repair_only;      // Otherwise one seed in fourteen runs repairs.
-static bool is_scripts_only;     // Whole nodes play MQTT scripts (tests/mqtt_script).
+static const struct world_workload *only_workload;  // Of whole nodes; or NULL.
 static bool is_nodes_only;       // Otherwise one seed in seven runs whole nodes,
 static bool is_engine_only;      // or with this, none.
 static bool is_telling = true;  // The events that led to a violation.
@@ -135,7 +135,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
     const uint64_t start = cpu_ns();
     const struct sim_app *app = seed % 7 == 6 ? &sim_classic_app : &sim_full_app;
     app = seed % 14 == 11 || is_repair_only ? &sim_repair_app : app;
-    const struct world_workload *workload = is_scripts_only ? &workload_script : world_workload_of(seed);
+    const struct world_workload *workload = only_workload ? only_workload : world_workload_of(seed);
     const bool is_ok = runs_whole_nodes(seed)
                            ? world_run(seed, workload, is_verbose, &r->counters, &r->figures, trace,
                                        violation, sizeof(violation))
@@ -157,8 +157,8 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
 // What `make sim` needs, besides the seed, to run it again.
 static const char *make_variables(void)
 {
-    if (is_scripts_only) {
-        return "SCRIPTS=1 ";
+    if (only_workload) {
+        return only_workload == &workload_script ? "SCRIPTS=1 " : "STANDBY=1 ";
     }
     return is_nodes_only ? "NODES=1 " : is_engine_only ? "ENGINE=1 " : is_streams_only ? "STREAMS=1 " : "";
 }
@@ -283,7 +283,7 @@ static int run_many(uint64_t first, uint64_t seeds, uint64_t jobs)
         printf("%llu seeds did not run\n", (unsigned long long)(seeds - total.seeds));
         total.counters.violations++;
     }
-    if (of_nodes.seeds >= WORLD_LONG_RUN_SEEDS && !is_scripts_only) {
+    if (of_nodes.seeds >= WORLD_LONG_RUN_SEEDS && !only_workload) {
         total.counters.violations += world_report_unreached(&of_nodes.counters, &of_nodes.figures);
     }
     print_report(&total);
@@ -313,8 +313,9 @@ int main(int argc, char **argv)
             is_nodes_only = true;
             continue;
         }
-        if (strcmp(argv[i], "--scripts") == 0) {
-            is_nodes_only = is_scripts_only = true;
+        if (strcmp(argv[i], "--scripts") == 0 || strcmp(argv[i], "--standby") == 0) {
+            only_workload = strcmp(argv[i], "--scripts") == 0 ? &workload_script : &workload_standby;
+            is_nodes_only = true;
             continue;
         }
         if (strcmp(argv[i], "--engine") == 0) {
@@ -335,7 +336,7 @@ int main(int argc, char **argv)
         } else if (strcmp(argv[i], "--jobs") == 0) {
             jobs = strtoull(value, NULL, 10);
         } else {
-            fprintf(stderr, "usage: sim [--streams|--garbled|--repair|--nodes|--scripts|--engine] "
+            fprintf(stderr, "usage: sim [--streams|--garbled|--repair|--nodes|--scripts|--standby|--engine] "
                             "[--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
             return 2;
         }

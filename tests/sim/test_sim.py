@@ -90,5 +90,16 @@ def test_mqtt_scripts_have_no_violation(first, seeds):
     assert report["node_seeds"] == seeds and report["crashes"] > 0
 
 
+@pytest.mark.parametrize("first, seeds", [(1, 12), pytest.param(13, 100, marks=pytest.mark.long)])
+def test_a_standby_keeps_its_promise(first, seeds):
+    report = simulate("--standby", "--first", first, "--seeds", seeds)
+    assert report["forced_promotions"] > 0 and report["planned_promotions"] > 0
+    assert report["delivered_copies"] > 0
+
+
+def test_a_seed_of_two_sites_repeats_its_run():
+    assert simulate("--standby", "--seed", 1)["trace"] == simulate("--standby", "--seed", 1)["trace"]
+
+
 def test_make_runs_every_kind_of_seed_unless_one_is_chosen():
     assert make_variable("SIM_KIND").split() == []

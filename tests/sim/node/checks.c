@@ -40,7 +40,8 @@ static void free_values(struct map *m)
 static const char *check_leader(struct machine *m, uint64_t group, const struct consensus_status *st)
 {
     struct sim *s = &m->world->sim;
-    struct group_seen *g = find_or_add(&m->world->groups, group, sizeof(*g));
+    struct group_seen *g =
+        find_or_add(&m->world->groups[world_site_of(m->world, m->number)], group, sizeof(*g));
     const uint64_t me = m->starts << 8 | m->number;
     if (st->term == g->leader_term && g->leader != me) {
         return "another leader had the same term";
@@ -141,9 +142,9 @@ void checks_forget_process(struct machine *m)
     free_values(&m->replicas);
 }
 
-void checks_free(struct world *w)
+void checks_forget_site(struct world *w, enum world_site site)
 {
-    free_values(&w->groups);
+    free_values(&w->groups[site]);
 }
 
 uint64_t world_unproven_passes(struct world *w, uint32_t node)

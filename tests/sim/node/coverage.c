@@ -30,6 +30,10 @@ static const char *const FIGURES[] = {
     "prompt_majorities",
     "current_answers",
     "vhosts_of_version_4_2",
+    "forced_promotions",
+    "planned_promotions",
+    "delivered_copies",
+    "frozen_standby_links",
 };
 
 static uint32_t require(const char *name, uint64_t count)

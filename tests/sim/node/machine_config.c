@@ -41,9 +41,12 @@ static void configure(struct machine *m)
     put(m, "nodename = %s", m->name);
     put(m, "warren.data_dir = " KERNEL_DATA_PATH);
     put(m, "warren.control_socket = " KERNEL_DATA_PATH "/control.sock");
-    put(m, "warren.cluster_secret = simulated-cluster");
-    for (uint32_t i = 0; i < w->nodes_count && w->nodes_count > 1; i++) {
-        put(m, "cluster_formation.classic_config.nodes.%u = %s", i + 1, w->machines[i].name);
+    const enum world_site site = world_site_of(w, m->number);
+    put(m, "warren.cluster_secret = simulated-%s", site == WORLD_FIRST_SITE ? "cluster" : "second-site");
+    for (uint32_t i = 0; i < w->nodes_count && sites_nodes_count(w, site) > 1; i++) {
+        if (world_site_of(w, i + 1) == site) {
+            put(m, "cluster_formation.classic_config.nodes.%u = %s", i + 1, w->machines[i].name);
+        }
     }
     put(m, "loopback_users = none");
     put(m, "mqtt.listeners.tcp.1 = %d", WORLD_MQTT);

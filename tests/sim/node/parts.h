@@ -2,7 +2,7 @@
 // What the world is made of. For the files of this folder only; workloads use world.h.
 #pragma once
 #include "tests/sim/node/kernel.h"
-#include "tests/sim/node/world.h"
+#include "tests/sim/node/sites.h"
 
 enum { FAULT_KINDS = 22, THREADS_MAX = 96 };
 static_assert(WORLD_ALL_FAULTS == (1 << FAULT_KINDS) - 1, "a bit for each kind");
@@ -137,6 +137,12 @@ struct tcp_link {
     uint64_t bytes;
 };
 
+struct site_watch {
+    struct span bytes;
+    world_watch_fn *seen;
+    void *ctx;
+};
+
 enum world_phase { PHASE_SET_UP, PHASE_FORMING, PHASE_DECLARING, PHASE_FAULTS, PHASE_CALM };
 
 struct world {
@@ -148,13 +154,16 @@ struct world {
     struct world_physics physics;
     struct buf config;  // The workload's lines.
     uint32_t nodes_count;
+    uint32_t second_site_nodes;  // The last of them, if there are two sites.
+    struct span damaged_bytes;   // sites.c
+    struct site_watch watch;
     struct machine machines[WORLD_NODES_MAX];
     struct tcp_socket *newest_socket;
     struct tcp_link links[WORLD_NODES_MAX][WORLD_NODES_MAX];  // By sender and receiver.
     uint16_t next_client_port;
     struct list client_sockets, commands;
-    struct map groups;          // checks.c
-    char inspected_vhost[256];  // random_commands.c
+    struct map groups[WORLD_SITES];  // checks.c
+    char inspected_vhost[256];       // random_commands.c
     struct data_loss loss;
     struct held_level level;
 
@@ -252,6 +261,10 @@ void slowness_begin(struct machine *m, uint32_t fault);
 void slowness_end(struct machine *m, uint32_t fault);
 bool slowness_holds_thread(const struct machine *m, const char *name);
 
+// sites.c
+void sites_on_send(const struct machine *from, const struct machine *to, uint8_t *bytes, size_t len);
+uint32_t sites_nodes_count(const struct world *w, enum world_site site);
+
 // folders.c
 const char *folders_any(struct sim *s);
 void folders_start_without_one(struct machine *m);
@@ -277,5 +290,5 @@ void commands_inspect(struct world *w, uint32_t node);
 
 // checks.c
 void checks_forget_process(struct machine *m);
-void checks_free(struct world *w);
+void checks_forget_site(struct world *w, enum world_site site);
 bool checks_memory_is_returned(struct world *w, struct buf *why);

@@ -525,6 +525,9 @@ ssize_t tcp_send(struct tcp_socket *s, struct span bytes)
         return -EAGAIN;
     }
     buf_bytes(&s->out.buf, bytes.ptr, len);
+    if (s->machine && s->remote && len > 0) {
+        sites_on_send(s->machine, s->remote, s->out.buf.ptr + s->out.buf.len - len, len);
+    }
     transmit_soon(s);
     return (ssize_t)len;
 }

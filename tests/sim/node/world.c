@@ -265,7 +265,8 @@ static struct world *world_create(uint64_t seed)
     sim_init_events(&w->sim, seed);
     list_init(&w->client_sockets);
     list_init(&w->commands);
-    map_init_u64(&w->groups);
+    map_init_u64(&w->groups[WORLD_FIRST_SITE]);
+    map_init_u64(&w->groups[WORLD_SECOND_SITE]);
     w->inspected_vhost[0] = '/';
     for (uint32_t i = 0; i < WORLD_NODES_MAX; i++) {
         machine_init(&w->machines[i], w, i + 1);
@@ -293,7 +294,8 @@ static bool world_destroy(struct world *w, char *violation, size_t violation_siz
     commands_free(w);
     client_sockets_free(w);
     tcp_free_all(w);
-    checks_free(w);
+    checks_forget_site(w, WORLD_FIRST_SITE);
+    checks_forget_site(w, WORLD_SECOND_SITE);
     data_loss_free(w);
     buf_deinit(&w->config);
     free(w);

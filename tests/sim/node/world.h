@@ -26,7 +26,7 @@ struct world_socket;
 // Nodes are numbered from 1. Node 2 is named "n2@n2", and its host "n2" has the address 10.0.0.2. Each
 // listens on these ports, also on its own loopback address. The user guest, with the password guest, may log
 // in from anywhere.
-enum { WORLD_NODES_MAX = 5 };
+enum { WORLD_NODES_MAX = 6 };
 enum world_port {
     WORLD_AMQP = 5672,  // AMQP 0-9-1 and 1.0.
     WORLD_STREAM = 5552,
