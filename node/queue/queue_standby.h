@@ -51,6 +51,16 @@ void queue_standby_release(struct queue_service *q, uint64_t token);
 bool queue_standby_log_end(struct queue_service *q, const struct queue_target *t, struct queue_log_end *end,
                            uint32_t *quorum);
 
+// What a replica knew when its queue was deleted during a cut. The queue had no message in that cut if
+// `quorum` replicas give the same end as one with `was_empty`. It has no padding, and travels as it is.
+struct queue_deleted_part {
+    uint64_t group;
+    struct queue_log_end end;
+    uint32_t quorum, was_empty;
+};
+// On any worker. Appends those of its replicas, unless the cut has been released.
+void queue_standby_deletions(struct queue_service *q, uint64_t token, struct buf *to);
+
 // A queue's part of a round is any number of additions, and then at least one batch of removals. Those may be
 // written only when the additions of every queue are durable.
 enum queue_copy_step { QUEUE_COPY_ADD, QUEUE_COPY_REMOVE, QUEUE_COPY_DONE };

@@ -73,6 +73,18 @@ uint64_t copies_select(struct follower *f, uint64_t after)
     return highest;
 }
 
+struct span copies_name_of(const struct follower *f, uint64_t source)
+{
+    uint32_t count;
+    const struct standby_queue *all = copies_in(&f->all_copies, &count);
+    for (uint32_t i = 0; i < count; i++) {
+        if (all[i].source == source) {
+            return all[i].name;
+        }
+    }
+    return span_str("");
+}
+
 const struct standby_queue *standby_queues(const struct standby_copy *c, uint32_t *count)
 {
     return copies_in(&c->follower->step_copies, count);

@@ -62,6 +62,7 @@ static void destroy(void *ctx)
     buf_deinit(&f->names);
     map_deinit(&f->lost);
     map_deinit(&f->gone);
+    map_deinit(&f->missing_parts);
     free(f);
 }
 
@@ -218,6 +219,7 @@ void follower_start(struct duty *d)
     list_init(&f->saves);
     map_init_bytes(&f->lost);
     map_init_u64(&f->gone);
+    map_init_u64(&f->missing_parts);
     list_add_tail(&standby_node(f->mgmt)->followers, &f->link);
     d->stopped = on_stopped;
     d->ctx = f;

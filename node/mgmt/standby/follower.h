@@ -76,6 +76,7 @@ struct follower {
     struct map gone;                     // A set of local groups.
 
     struct round round;
+    struct map missing_parts;    // Of this round: why each is missing, by the group on the primary.
     uint32_t incomplete_rounds;  // In a row.
     bool is_primary_frozen, has_primary_handed_over;
 };
@@ -111,6 +112,7 @@ void copies_refresh(struct follower *f, follower_step_fn *next);
 // Chooses the copies of the next step among the groups above `after`. Returns the highest group that there
 // is.
 uint64_t copies_select(struct follower *f, uint64_t after);
+struct span copies_name_of(const struct follower *f, uint64_t source);  // Empty if that queue has no copy.
 void copies_free(struct follower *f);
 
 follower_step_fn prepare_begin, round_begin, round_begin_later, takeover_consider;

@@ -193,8 +193,12 @@ static void on_page(void *copy, json_t *answer)
     if (!read_fields(c)) {
         standby_fail(c->link, "the primary's definitions are malformed");
     } else if (json_is_true(json_object_get(answer, "spoiled"))) {
-        standby_spoil(c->link, span_str(""),
-                      "a queue was deleted, or too many definitions changed, during the round");
+        standby_spoil(c->link, span_str(""), "too many definitions changed during the round");
+    }
+    const json_t *deleted = json_object_get(answer, "deleted");
+    for (size_t i = 0; i < json_array_size(deleted); i++) {
+        standby_miss_part(c->link, (uint64_t)json_integer_value(json_array_get(deleted, i)),
+                          "a stream, or a queue with messages, was deleted during the round");
     }
     slice_start("checking a primary's definitions", take_next, on_page_taken, c);
 }

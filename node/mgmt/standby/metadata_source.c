@@ -41,7 +41,8 @@ struct source {
     uint64_t round;
     uint64_t groups_in_cut;  // Queues with lower ids existed when the cut closed.
     bool is_spoiled;
-    uint32_t kind;  // That is being read; METADATA_KINDS between rounds.
+    struct buf deleted;  // The groups of the queues that have lost their part, and that no page has named.
+    uint32_t kind;       // That is being read; METADATA_KINDS between rounds.
     enum stage stage;
     struct metadata_listing listing;
     struct map_cursor notes;
@@ -107,6 +108,26 @@ static bool loses_part(struct source *s, const struct copy_scope *scope, struct 
            !standby_source_excludes(s->link, queue);
 }
 
+static void note_deleted(struct source *s, uint64_t group)
+{
+    enum { DELETED_MAX = 4096 };
+    if (s->deleted.len < DELETED_MAX * sizeof(group)) {
+        buf_u64(&s->deleted, group);
+    } else {
+        s->is_spoiled = true;
+    }
+}
+
+static json_t *take_deleted(struct source *s)
+{
+    json_t *groups = json_array();
+    for (struct reader r = reader_of(buf_span(&s->deleted)); reader_left(&r) > 0;) {
+        json_array_append_new(groups, json_integer((json_int_t)reader_u64(&r)));
+    }
+    s->deleted.len = 0;
+    return groups;
+}
+
 static void on_change(struct copy_tap *tap, const struct meta_change *change)
 {
     struct source *s = container_of(tap, struct source, tap);
@@ -122,7 +143,9 @@ static void on_change(struct copy_tap *tap, const struct meta_change *change)
             const struct span name = buf_span(&s->changed_name);
             add_note(s, kind, name);
             is_of_user |= metadata_kind(kind) == &copy_user_kind;
-            s->is_spoiled |= kind == METADATA_QUEUES && change->is_deleted && loses_part(s, &scope, name);
+            if (kind == METADATA_QUEUES && change->is_deleted && loses_part(s, &scope, name)) {
+                note_deleted(s, broker_queue_find(scope.vhost, name)->target->group);
+            }
         }
     }
 }
@@ -272,6 +295,7 @@ static void answer_page(void *source, const struct broker_result *barrier)
                                json_base64(span_of(s->mgmt->config.cluster_id, CLUSTER_ID_BYTES)), "vhost",
                                json_text(scope.name), "now_ms", (json_int_t)standby_time_ms(s->mgmt),
                                "is_last", s->kind == METADATA_KINDS, "spoiled", s->is_spoiled);
+    json_object_set_new(answer, "deleted", take_deleted(s));
     json_attach(answer, buf_span(&s->page));
     s->page.len = 0;
     buf_shrink(&s->page, 0);
@@ -360,6 +384,7 @@ void metadata_source_marking(void *source, const struct standby_cut *cut)
     s->round++;
     s->groups_in_cut = UINT64_MAX;
     s->is_spoiled = false;
+    s->deleted.len = 0;
     s->stage = STAGE_BEGIN;
     read_positions(s);
     s->kind = 0;
@@ -402,6 +427,7 @@ void metadata_source_destroy(void *source)
     buf_deinit(&s->value);
     buf_deinit(&s->positions);
     buf_deinit(&s->page);
+    buf_deinit(&s->deleted);
     free(s);
 }
 

@@ -54,3 +54,4 @@ extern const struct mgmt_subject mgmt_standby_greeting_ops, mgmt_standby_round_o
 void primary_check_fitness(struct primary *p, struct mgmt_request *r, void (*next)(struct mgmt_request *r));
 // primary_round.c. The standby has asked for something, so the round makes progress.
 void primary_renew(struct primary *p);
+void standby_empty_deletions(struct mgmt_request *r);  // deletions.c

@@ -180,6 +180,7 @@ static void standby_forget_losses(struct mgmt_request *r)
 enum { FLAGS = MGMT_INTERNAL | MGMT_IN_VHOST };
 static const struct mgmt_op ops[] = {
     {.name = "standby_begin", .run = standby_begin, .flags = FLAGS | MGMT_NEEDS_MAJORITY},
+    {.name = "standby_empty_deletions", .run = standby_empty_deletions, .flags = FLAGS},
     {.name = "standby_end", .run = standby_end, .flags = FLAGS},
     {.name = "standby_forget_losses", .run = standby_forget_losses, .flags = FLAGS},
 };

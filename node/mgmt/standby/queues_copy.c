@@ -204,7 +204,7 @@ static bool take_piece(struct queues_copy *q, const struct queue_piece *piece)
 {
     static const char *const TROUBLES[PART_OUTCOMES] = {
         [PART_WITHOUT_LEADER] = "it has no leader on the primary",
-        [PART_LOST] = "the primary has given up its part of the round, as after an election or a disk alarm",
+        [PART_LOST] = "its part of the round is lost, as after an election, a deletion or a disk alarm",
         [PART_DIVERGED] =
             "the primary has lost data of it. Promote the standby, or back it up and run recopy_standby",
         [PART_UNREADABLE] = "the primary cannot read it from its disk"};
@@ -215,7 +215,11 @@ static bool take_piece(struct queues_copy *q, const struct queue_piece *piece)
         return false;
     }
     if (piece->outcome != PART_READ) {
-        report(q, c, piece->outcome, TROUBLES[piece->outcome]);
+        if (q->step == QUEUE_COPY_ADD && piece->outcome < PART_DIVERGED) {
+            standby_miss_part(q->standby, c->source, TROUBLES[piece->outcome]);
+        } else {
+            report(q, c, piece->outcome, TROUBLES[piece->outcome]);
+        }
         expect_step(q, c, QUEUE_COPY_DONE);
         return true;
     }

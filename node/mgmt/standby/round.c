@@ -18,6 +18,7 @@ enum {
     ALARM_BURST_BYTES = 512 << 10,
     ALARM_BYTES_PER_MS = 4,
     ALARM_RETRY_MS = 5000,
+    MISSING_PARTS_MAX = 4096,  // With more, the round is spoiled without a question.
 };
 
 static follower_step_fn next_stage;
@@ -125,6 +126,29 @@ static void add_to_replaced(struct follower *f)
     }
 }
 
+static void on_empty_deletions(struct follower *f)
+{
+    for (struct reader r = reader_of(json_attachment(f->answer)); reader_left(&r) >= sizeof(uint64_t);) {
+        map_remove(&f->missing_parts, reader_u64(&r));
+    }
+    uint32_t pos = 0;
+    uint64_t source;
+    const char *why = map_next(&f->missing_parts, &pos, &source, NULL);
+    if (why) {
+        worsen(f, ROUND_SPOILED, copies_name_of(f, source), why);
+    }
+    next_stage(f);
+}
+
+static void judge_missing_parts(struct follower *f)
+{
+    if (f->round.outcome == ROUND_SOUND && map_count(&f->missing_parts) > 0) {
+        follower_ask(f, "standby_empty_deletions", json_object(), on_empty_deletions);
+    } else {
+        next_stage(f);
+    }
+}
+
 static void run_if_all_is_stored(struct follower *f, enum standby_step step)
 {
     if (f->round.outcome == ROUND_SOUND) {
@@ -199,6 +223,7 @@ static void next_stage(struct follower *f)
         replace,
         list_copies,
         add_to_replaced,
+        judge_missing_parts,
         remove_messages,
         delete_objects,
         record_outcome,
@@ -216,6 +241,8 @@ void round_begin(struct follower *f)
     f->round = (struct round){.started_ns = standby_now(f->mgmt), .started_ms = standby_time_ms(f->mgmt)};
     map_deinit(&f->gone);
     map_init_u64(&f->gone);
+    map_deinit(&f->missing_parts);
+    map_init_u64(&f->missing_parts);
     struct span name;
     for (uint32_t pos = 0; f->round.outcome == ROUND_SOUND && map_next(&f->lost, &pos, NULL, &name);) {
         if (!exclusion_matches(&f->exclusion, name)) {
@@ -325,6 +352,16 @@ void standby_stall(struct standby_copy *c, struct span queue, const char *why)
 void standby_spoil(struct standby_copy *c, struct span queue, const char *why)
 {
     worsen(c->follower, ROUND_SPOILED, queue, why);
+}
+
+void standby_miss_part(struct standby_copy *c, uint64_t source, const char *why)
+{
+    struct follower *f = c->follower;
+    if (map_count(&f->missing_parts) < MISSING_PARTS_MAX) {
+        map_put(&f->missing_parts, source, (void *)(uintptr_t)why);
+    } else if (f->round.outcome == ROUND_SOUND) {
+        worsen(f, ROUND_SPOILED, copies_name_of(f, source), why);
+    }
 }
 
 void standby_fail(struct standby_copy *c, const char *format, ...)

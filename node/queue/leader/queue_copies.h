@@ -74,6 +74,7 @@ struct queue_notes {
     bool copies_transient;              // The queue was replicated in all that time.
     uint64_t synced_index;              // Of the last QUEUE_COPY_OP_SYNC.
     uint32_t idle_cuts;                 // Since it last changed or was read.
+    bool was_empty;  // It has led since the mark, and had nothing to copy from then until the cut closed.
     struct queue_part part;
 };
 
@@ -91,6 +92,7 @@ static inline bool queue_notes_copy(const struct queue_notes *n, queue_ref ref)
 struct queue_notes *queue_notes_applying(struct queue_replica *r);
 void queue_notes_applied(struct queue_notes *n, queue_ref arrival, const struct queue_departures *departures);
 void queue_notes_forget(struct queue_replica *r);
+void queue_notes_deleting(struct queue_replica *r);  // Its queue is deleted, and it is about to end.
 uint64_t queue_notes_pin(const struct queue_replica *r,
                          struct queue_snapshot *snapshot);  // As queue_scans_pin.
 void queue_notes_turn(struct queue_service *q, uint64_t now);

@@ -17,6 +17,7 @@ enum {
     HELD_MAX = 1 << 20,  // On a worker, 8 bytes each. Beyond it, a part that gets more is lost.
     IDLE_CUTS_MAX = 8,   // The notes of a queue that so many rounds have skipped are of no more use.
     SMALL_NOTES = 64,
+    DELETIONS_MAX = 4096,  // In one cut, on a worker. A further one counts as a lost part.
 };
 #define BARRIER_TIMEOUT_NS (3 * NS_PER_S)
 #define WITHOUT_CUT_NS (60 * NS_PER_S)
@@ -25,7 +26,8 @@ struct noted_vhost {
     uint64_t token;  // Of its cut; 0 between two.
     bool is_closed;
     uint64_t released_at;
-    struct list notes;  // queue_notes.in_vhost
+    struct list notes;     // queue_notes.in_vhost
+    struct buf deletions;  // struct queue_deleted_part, since the mark.
 };
 
 struct queue_part_barrier {
@@ -73,12 +75,19 @@ void queue_part_end(struct queue_notes *n)
     *p = (struct queue_part){.state = n->vhost->token != 0 ? QUEUE_PART_GONE : QUEUE_PART_NONE};
 }
 
+static bool has_messages_to_copy(const struct queue_notes *n)
+{
+    const struct queue_fsm *f = queue_replica_state(n->replica);
+    return queue_fsm_live_count(f) > (n->copies_transient ? 0 : f->transient_count);
+}
+
 // Brings the part up to the state of its cut. The queue has applied the entries up to `applied`.
 static void part_follow_cut(struct queue_notes *n, uint64_t applied)
 {
     if (n->vhost->token != 0 && n->part.state == QUEUE_PART_NONE) {
         part_move(n, n->replica ? QUEUE_PART_OPEN : QUEUE_PART_GONE);
         n->part.mark = applied;
+        n->was_empty = n->replica && !has_messages_to_copy(n);
     }
     if (n->vhost->is_closed && n->part.state == QUEUE_PART_OPEN) {
         part_move(n, QUEUE_PART_CLOSING);
@@ -297,6 +306,7 @@ void queue_notes_applied(struct queue_notes *n, queue_ref arrival, const struct 
     struct queue_replica *r = n->replica;
     if (arrival != 0 && queue_notes_copy(n, arrival)) {
         note(n, &n->arrivals, (struct queue_note){.ref = arrival});
+        n->was_empty &= n->vhost->is_closed;
     }
     for (struct reader refs = reader_of(buf_span(&departures->refs)); reader_left(&refs) > 0;) {
         const queue_ref ref = reader_u64(&refs);
@@ -306,6 +316,7 @@ void queue_notes_applied(struct queue_notes *n, queue_ref arrival, const struct 
         }
     }
     const bool has_other_engine = n->copies_transient == queue_replica_is_single(r);
+    n->was_empty &= !has_other_engine;
     if (has_other_engine || (departures->is_incomplete && part_is_holding(&n->part))) {
         queue_part_end(n);
     }
@@ -358,9 +369,23 @@ void queue_notes_forget(struct queue_replica *r)
     }
     if (n) {
         n->replica = NULL;
+        n->was_empty = false;
         n->synced_index = 0;
         notes_clear(n);
         queue_part_end(n);
+    }
+}
+
+void queue_notes_deleting(struct queue_replica *r)
+{
+    const struct queue_notes *n = r->service->copies ? notes_of(r, r->applied) : NULL;
+    if (!n || n->vhost->token == 0 ||
+        n->vhost->deletions.len == DELETIONS_MAX * sizeof(struct queue_deleted_part)) {
+        return;
+    }
+    struct queue_deleted_part d = {.group = r->group, .was_empty = n->was_empty};
+    if (queue_standby_log_end(r->service, &(struct queue_target){.group = r->group}, &d.end, &d.quorum)) {
+        buf_bytes(&n->vhost->deletions, &d, sizeof(d));
     }
 }
 
@@ -384,6 +409,7 @@ static void vhost_release(struct noted_vhost *v, bool keeps_notes)
 {
     v->token = 0;
     v->is_closed = false;
+    buf_deinit(&v->deletions);
     list_each(item, &v->notes)
     {
         struct queue_notes *n = list_entry(item, struct queue_notes, in_vhost);
@@ -414,6 +440,14 @@ void queue_standby_close(struct queue_service *q, uint64_t token)
     struct noted_vhost *v = vhost_of_cut(q, token);
     if (v) {
         v->is_closed = true;
+    }
+}
+
+void queue_standby_deletions(struct queue_service *q, uint64_t token, struct buf *to)
+{
+    const struct noted_vhost *v = vhost_of_cut(q, token);
+    if (v) {
+        buf_span_bytes(to, buf_span(&v->deletions));
     }
 }
 

@@ -517,6 +517,7 @@ void queue_replica_remove(struct queue_service *q, uint64_t group, bool is_delet
     }
     if (r && is_deleted) {
         queue_deleted_report(r);
+        queue_notes_deleting(r);
     }
     if (r) {
         end(r, is_deleted, is_deleted);
