@@ -78,6 +78,8 @@ struct queue_copy_batch {
     uint64_t messages;
     uint64_t bytes_left;  // An estimate of the additions that follow.
 };
+// Whether all messages that the queue's part may have are below `bytes` together, which is below 1 MiB.
+bool queue_standby_is_small(struct queue_service *q, uint64_t group, uint64_t bytes);
 // RC_STALE: the queue's part of this cut is lost, and the next round may succeed. RC_CONFLICT: the position
 // is not one of this queue's past, so the primary has lost data. `batch` is NULL after an error.
 typedef void queue_copy_read_fn(void *ctx, enum rc rc, const struct queue_copy_batch *batch);

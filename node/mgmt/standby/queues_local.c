@@ -4,7 +4,11 @@
 #include <stdlib.h>
 
 enum {
-    READS_AT_ONCE = 4,  // Each may end with a message of the largest size.
+    // Reads wait for read barriers and the disk, so several run at once. One of a large queue may end with a
+    // message of the largest size, and takes more of the slots.
+    READ_SLOTS = 32,
+    LARGE_READ_SLOTS = 8,
+    SMALL_QUEUE_BYTES = 256 << 10,
     LATE_BATCH_BYTES = 4 << 10,
     // A request between nodes is one frame, while an answer is split. So larger writes are fetched.
     INLINE_BYTES_MAX = 16 << 10,
@@ -124,7 +128,7 @@ struct reading {
     uint64_t cut;
     bool wants_removals;
     struct span wants;
-    uint32_t worker, running;
+    uint32_t worker, used_slots;
     struct reader rest;  // Of `wants`, for this worker.
     struct buf pieces;
 };
@@ -132,6 +136,7 @@ struct reading {
 struct read {
     struct reading *all;
     struct queue_want_wire want;
+    uint32_t slots;
 };
 
 static enum part_outcome outcome_of(enum rc rc)
@@ -150,7 +155,7 @@ static enum part_outcome outcome_of(enum rc rc)
 static void read_on_worker(void *ctx);
 static queue_copy_read_fn on_read;
 
-static void start_read(struct reading *g, const struct queue_want_wire *want)
+static void start_read(struct reading *g, const struct queue_want_wire *want, uint32_t slots)
 {
     // A queue without additions begins with its removals, wanted or not.
     const bool may_be_unwanted = want->number == 0 && !g->wants_removals;
@@ -158,14 +163,14 @@ static void start_read(struct reading *g, const struct queue_want_wire *want)
         .cut = g->cut,
         .position = want->position,
         .number = (uint32_t)want->number,
-        .bytes_max = may_be_unwanted ? LATE_BATCH_BYTES : STANDBY_BATCH_BYTES / READS_AT_ONCE};
+        .bytes_max = may_be_unwanted ? LATE_BATCH_BYTES : STANDBY_BATCH_BYTES / READ_SLOTS * slots};
     struct read *read = mem_alloc(sizeof(*read));
-    *read = (struct read){g, *want};
+    *read = (struct read){g, *want, slots};
     const enum rc rc =
         queue_standby_read(service_of(g->request->mgmt, g->worker),
                            &(struct queue_target){.group = want->group}, &request, on_read, read);
     if (rc == RC_OK) {
-        g->running++;
+        g->used_slots += slots;
     } else {
         queue_piece_put(&g->pieces, &(struct queue_piece){.group = want->group, .outcome = outcome_of(rc)});
         free(read);
@@ -176,7 +181,7 @@ static void on_read(void *ctx, enum rc rc, const struct queue_copy_batch *batch)
 {
     struct read *read = ctx;
     struct reading *g = read->all;
-    g->running--;
+    g->used_slots -= read->slots;
     if (rc == RC_OK && g->pieces.len + batch->bytes.len > ATTACHMENT_BYTES_MAX - STANDBY_BATCH_BYTES) {
         rc = RC_STALE;  // Huge messages have met in one answer. The next round brings this one.
     }
@@ -188,7 +193,7 @@ static void on_read(void *ctx, enum rc rc, const struct queue_copy_batch *batch)
         read->want.number++;
         const enum queue_copy_step last = g->wants_removals ? QUEUE_COPY_REMOVE : QUEUE_COPY_ADD;
         if (batch->next_step <= last && g->pieces.len < STANDBY_BATCH_BYTES) {
-            start_read(g, &read->want);
+            start_read(g, &read->want, read->slots);
         }
     }
     free(read);
@@ -208,13 +213,15 @@ static void read_on_worker(void *ctx)
     struct reading *g = ctx;
     const struct mgmt *m = g->request->mgmt;
     struct queue_want_wire want;
-    while (g->running < READS_AT_ONCE && g->pieces.len < STANDBY_BATCH_BYTES &&
+    while (g->used_slots < READ_SLOTS && g->pieces.len < STANDBY_BATCH_BYTES &&
            queue_row_read(&g->rest, &want, sizeof(want))) {
         if (worker_of(m, want.group) == g->worker) {
-            start_read(g, &want);
+            const bool is_small =
+                queue_standby_is_small(service_of(m, g->worker), want.group, SMALL_QUEUE_BYTES);
+            start_read(g, &want, is_small ? 1 : LARGE_READ_SLOTS);
         }
     }
-    if (g->running > 0) {
+    if (g->used_slots > 0) {
         return;
     }
     g->rest = reader_of(g->wants);

@@ -113,6 +113,23 @@ enum rc queue_standby_status(struct queue_service *q, const struct queue_target 
     return RC_OK;
 }
 
+bool queue_standby_is_small(struct queue_service *q, uint64_t group, uint64_t bytes)
+{
+    const struct queue_replica *r = map_get(&q->replicas, group);
+    const struct queue_notes *n = q->copies ? map_get(&q->copies->notes, group) : NULL;
+    if (!r || !r->leading || (n && n->part.state == QUEUE_PART_TAKEN)) {
+        return false;
+    }
+    const struct queue_fsm *f = queue_replica_state(r);
+    uint64_t sum = f->ready_bytes + f->unacked_bytes + queue_fsm_extra(f)->delayed_bytes +
+                   queue_fsm_extra(f)->schedule.bytes + queue_fsm_extra(f)->dead_bytes;
+    struct reader held = reader_of(n ? buf_span(&n->part.held) : span_str(""));
+    while (sum < bytes && reader_left(&held) > 0) {
+        sum += sizeof(queue_ref) + queue_ref_size(reader_u64(&held));
+    }
+    return sum < bytes;
+}
+
 // Replicas whose logs end alike know the same members. A later entry, even one that changes the members,
 // cannot be committed without one of any majority of them.
 bool queue_standby_log_end(struct queue_service *q, const struct queue_target *t, struct queue_log_end *end,
