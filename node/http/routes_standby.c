@@ -53,23 +53,9 @@ static bool read_body(struct http_request *r)
     return is_valid;
 }
 
-static void start(struct http_request *r)
-{
-    if (read_body(r)) {
-        route_change(r);
-    }
-}
-
-static void promote(struct http_request *r)
-{
-    if (read_body(r)) {
-        route_object(r);
-    }
-}
-
 static void recopy(struct http_request *r)
 {
-    json_t *operation = read_body(r) ? route_operation(r) : NULL;
+    json_t *operation = route_operation(r);
     if (!operation) {
         return;
     }
@@ -81,15 +67,39 @@ static void recopy(struct http_request *r)
     http_ask(r, operation, route_changed);
 }
 
+static void on_permission_checked(struct http_request *r, json_t *answer)
+{
+    if (http_fail_with(r, answer) || !read_body(r)) {
+        return;
+    }
+    if (strcmp(r->route->verb, "promote_standby") == 0) {
+        route_object(r);
+    } else if (strcmp(r->route->verb, "recopy_standby") == 0) {
+        recopy(r);
+    } else {
+        route_change(r);
+    }
+}
+
+// A user without the permission is told that, whatever the body is.
+static void change(struct http_request *r)
+{
+    json_t *check = http_operation(r, r->route->verb);
+    operation_set(check, "vhost", route_param(r, "vhost"));
+    json_object_set_new(check, "check_permission", json_true());
+    http_ask(r, check, on_permission_checked);
+}
+
 // clang-format off
 const struct http_route http_standby_routes[] = {
     {"GET", "standby", route_list, .verb = "standby_status"},
     {"GET", "standby/:vhost", route_one, "standby_status", .where = "vhost"},
-    {"PUT", "standby/:vhost", start, "start_standby", .inputs = "--uri --exclude --interval --replace --overwrite"},
+    {"PUT", "standby/:vhost", change, "start_standby",
+     .inputs = "--uri --exclude --interval --replace --overwrite"},
     {"DELETE", "standby/:vhost", route_change, .verb = "stop_standby"},
-    {"POST", "standby/:vhost/promote", promote, "promote_standby",
+    {"POST", "standby/:vhost/promote", change, "promote_standby",
      .inputs = "--force --dry_run --accept_incomplete --skip_offsets"},
-    {"POST", "standby/:vhost/recopy", recopy, "recopy_standby", .inputs = "--queue"},
+    {"POST", "standby/:vhost/recopy", change, "recopy_standby", .inputs = "--queue"},
     {0},
 };
 // clang-format on

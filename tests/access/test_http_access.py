@@ -27,7 +27,7 @@ RULES = [
     (r"GET (shovels|health/silences|health/checks/host-errors|compatibility-report)", MONITORING),
     (r"DELETE shovels", POLICYMAKER),
     (r"GET (nodes|cluster-map|auth|health/checks/quorum-queues-without)", MONITORING),
-    (r"GET (links|federation-links|event-status|mqtt/)", MONITORING),
+    (r"GET (links|standby|federation-links|event-status|mqtt/)", MONITORING),
     (r"DELETE federation-links", POLICYMAKER),
     (r"GET (overview|whoami|extensions|cluster-name|feature-flags|deprecated|health|aliveness)", ANY),
     (r"GET (vhosts(/:name)?$|vhosts/:vhost/(connections|channels)|vhost-limits|(operator-)?policies)", ANY),

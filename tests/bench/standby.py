@@ -84,19 +84,20 @@ class Bench:
         self.fill()
         fastest = self.load("passing", options.backlog, "-D", str(options.backlog), "-q", "1000")
         self.run("Highest rate, alone", fastest, options.backlog)
+        count = options.rate * 10
+        steady = self.load("backlog", count, "-y", "0", "-r", str(options.rate))
+        self.run("Steady rate, alone", steady, count)
         self.standby.ctl("start_standby", "--uri", uri)
-        self.measure("First copy", lambda: self.standby.status()["rounds"] > 0, options.backlog)
+        self.measure("First copy", lambda: self.standby.status()["rounds"] > 0, options.backlog + count)
         self.standby.catch_up()
         self.is_following = True
         self.run("Idle", ["sleep", "5"])
-        count = options.rate * 10
-        steady = self.load("backlog", count, "-y", "0", "-r", str(options.rate))
         self.run("Steady rate, all copied", steady, count)
         self.run("Highest rate, followed", fastest, options.backlog)
         self.is_following = False
         self.run("Promotion", [f"{build}/warrenctl", "--socket", f"{second.root}/n1/control.sock",
                                "promote_standby", "-p", "shop", *["--force"] * options.force])
-        assert self.standby.ready("backlog") == options.backlog + count
+        assert self.standby.ready("backlog") == options.backlog + 2 * count
 
 
 def main() -> None:

@@ -70,7 +70,7 @@ static void destroy_later(void *ctx)
 {
     struct follower *f = ctx;
     f->is_pausing = true;
-    mgmt_after(f->mgmt, f->duty->link ? f->retry_ms : 0, destroy, f, &f->pause);
+    mgmt_after(f->mgmt, f->duty->link ? f->rest_ms : 0, destroy, f, &f->pause);
 }
 
 void follower_end(struct follower *f, enum follower_end how, const char *why)
@@ -201,7 +201,7 @@ static void on_stopped(void *ctx)
 static void await_predecessor(struct follower *f)
 {
     if (follower_find(f->mgmt, f->duty->vhost) != f) {
-        follower_pause(f, STANDBY_POLL_MS, await_predecessor);
+        follower_pause(f, retry_pause_ms(&f->retry, RETRY_SOON), await_predecessor);
     } else {
         progress_load(f);
         prepare_begin(f);

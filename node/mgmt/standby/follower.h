@@ -51,11 +51,12 @@ struct follower {
     struct standby_copy copies[STANDBY_SUBJECTS_MAX + 1];
 
     enum follower_end end;
-    uint32_t retry_ms;       // An extra wait after the failure.
+    uint32_t rest_ms;        // An extra wait after the failure.
     follower_step_fn *next;  // NULL while a step runs.
     json_t *answer;          // Of the last follower_ask.
     struct mgmt_timer pause, tick;
     bool is_pausing;
+    struct retry retry;
 
     // progress.c. The texts of `progress` point to the arrays.
     struct standby_progress progress;

@@ -2,6 +2,7 @@
 // What a node keeps for all its standbys and primaries, and what the files of this folder share.
 // Thread: worker 0.
 #pragma once
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/broker/pattern.h"
 #include "node/broker/queues.h"
@@ -10,7 +11,6 @@
 
 enum {
     STANDBY_NODE_ANSWER_MS = 3000,  // For a question to another node that needs no disk.
-    STANDBY_POLL_MS = 50,           // Between two looks at a step of a promotion.
     STANDBY_HANDOVER_MS = 60000,    // A primary opens again unless it has handed over by then.
     STANDBY_TEXT_BYTES = 1400,      // Of an error or a notice.
 };

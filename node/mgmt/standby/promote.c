@@ -17,6 +17,7 @@ enum { LEFT_OUT_MS = 8000 };
 struct promotion {
     struct mgmt_request *request;
     struct mgmt_timer timer;
+    struct retry retry;
 };
 
 // ---- the report ----
@@ -142,7 +143,7 @@ static void watch(void *ctx)
     if (answer_if_over(r, &record)) {
         free(p);
     } else {
-        mgmt_after(r->mgmt, STANDBY_POLL_MS, watch, p, &p->timer);
+        mgmt_after(r->mgmt, retry_pause_ms(&p->retry, RETRY_SOON), watch, p, &p->timer);
     }
     standby_record_deinit(&record);
 }

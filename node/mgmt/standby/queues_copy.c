@@ -12,8 +12,7 @@ enum {
     WANTS_BYTES_MAX = STANDBY_REQUEST_ATTACHMENT_BYTES_MAX / 4,
     ENDS_MAX = 1 << 21,                         // Far more queues than a cluster can have.
     HELD_BYTES_MAX = 8 * EARLY_REMOVALS_BYTES,  // The primary may overshoot by a small batch for each queue.
-    SEARCH_PAUSE_MS = 20,                       // It doubles after each search that finds no new leader.
-    SEARCH_PAUSE_MS_MAX = 1280,
+    SEARCHES_MAX = 30,                          // In a row that find no leader of a new copy.
 };
 
 struct copy {
@@ -49,7 +48,8 @@ struct queues_copy {
     uint64_t round, next_group;
     uint32_t reported;  // Bits of enum part_outcome, in this round.
 
-    uint32_t sought, search_pause_ms;
+    uint32_t sought, searches;
+    struct retry search_retry;
     struct mgmt_timer search_timer;
 
     enum queue_copy_step step;          // Which batches may be written.
@@ -327,7 +327,7 @@ static void add_positions(void *ctx, uint32_t node_id, json_t *answer)
             c->position = row.position;
         } else if (c->is_new && c->leader == 0) {
             c->leader = node_id;
-            q->search_pause_ms = SEARCH_PAUSE_MS;
+            q->searches = 0;
         }
     }
 }
@@ -435,11 +435,12 @@ static void await_new_leaders(void *ctx)
 {
     struct queues_copy *q = ctx;
     list_copies(q, true);
-    if (q->sought == 0 || q->search_pause_ms > SEARCH_PAUSE_MS_MAX || standby_has_failed(q->standby)) {
+    if (q->sought == 0 || q->searches == SEARCHES_MAX || standby_has_failed(q->standby)) {
         want_parts(q);
     } else {
-        mgmt_after(standby_mgmt(q->standby), q->search_pause_ms, search_again, q, &q->search_timer);
-        q->search_pause_ms *= 2;
+        mgmt_after(standby_mgmt(q->standby), retry_pause_ms(&q->search_retry, RETRY_SOON), search_again, q,
+                   &q->search_timer);
+        q->searches++;
     }
 }
 
@@ -447,7 +448,8 @@ static void add(void *ctx)
 {
     struct queues_copy *q = ctx;
     q->step = QUEUE_COPY_ADD;
-    q->search_pause_ms = SEARCH_PAUSE_MS;
+    q->searches = 0;
+    retry_reset(&q->search_retry);
     await_new_leaders(q);
 }
 

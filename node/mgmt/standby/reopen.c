@@ -7,6 +7,7 @@ struct reopening {
     struct mgmt_request *request;
     const char *vhost;
     struct mgmt_timer timer;
+    struct retry retry;
 };
 
 static void await_queues(void *ctx)
@@ -18,7 +19,7 @@ static void await_queues(void *ctx)
     } else if (request_left_ms(o->request) == 0) {
         mgmt_fail(o->request, RC_TIMEOUT, EXIT_TEMPFAIL, "not all queues take messages yet");
     } else {
-        mgmt_after(m, STANDBY_POLL_MS, await_queues, o, &o->timer);
+        mgmt_after(m, retry_pause_ms(&o->retry, RETRY_SOON), await_queues, o, &o->timer);
         return;
     }
     free(o);

@@ -17,7 +17,6 @@ enum {
     // bytes at once, and so many in each ms.
     ALARM_BURST_BYTES = 512 << 10,
     ALARM_BYTES_PER_MS = 4,
-    ALARM_RETRY_MS = 5000,
     MISSING_PARTS_MAX = 4096,  // With more, the round is spoiled without a question.
 };
 
@@ -285,7 +284,7 @@ static bool has_room(struct follower *f, size_t bytes)
         *repaid_ns = with_these;
         return true;
     }
-    f->retry_ms = ALARM_RETRY_MS;
+    f->rest_ms = retry_pause_ms(&f->retry, RETRY_RARELY);
     follower_fail(f, STANDBY_IS(STALLED),
                   alarms & ALARM_DISK ? "the standby's cluster has a disk alarm"
                                       : "the standby's cluster has a memory alarm");

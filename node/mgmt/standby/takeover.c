@@ -7,7 +7,7 @@
 #include "node/mgmt/standby/follower.h"
 #include <stdio.h>
 
-enum { ROUNDS_MAX = 20, ROUND_PAUSE_MS = 500 };  // Incomplete rounds in a row. They outlast an election.
+enum { ROUNDS_MAX = 20 };  // Incomplete rounds in a row. They outlast an election.
 
 static json_t *attempt_of(const struct follower *f)
 {
@@ -49,7 +49,7 @@ static void on_freezing(struct follower *f)
     if (f->is_primary_frozen) {
         round_begin(f);
     } else {
-        follower_pause(f, STANDBY_POLL_MS, ask_primary);
+        follower_pause(f, retry_pause_ms(&f->retry, RETRY_SOON), ask_primary);
     }
 }
 
@@ -88,7 +88,7 @@ void takeover_consider(struct follower *f)
     } else if (f->incomplete_rounds >= ROUNDS_MAX) {
         end_as(f, FOLLOWER_GIVES_UP, f->round.why);
     } else if (!is_complete) {
-        follower_pause(f, ROUND_PAUSE_MS, round_begin);
+        follower_pause(f, retry_pause_ms(&f->retry, RETRY_FAILED), round_begin);
     } else if (f->options->accepts_incomplete) {
         ask_primary(f);
     } else {

@@ -12,11 +12,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { PATIENCE_MS = 10000, QUEUES_PER_POLL_MS = 50 };
+enum { PATIENCE_MS = 10000 };
 
 struct transition {
     struct duty *duty;
     struct mgmt_timer timer;
+    struct retry retry;
     uint32_t fewest_coming;
     uint64_t progress_ns;  // When that last fell.
     uint32_t next_subject;
@@ -89,10 +90,7 @@ static void look(void *ctx);
 
 static void look_later(struct transition *t)
 {
-    struct mgmt *m = t->duty->mgmt;
-    const struct broker_vhost *v = broker_vhost_find(m->broker, span_str(t->duty->vhost));
-    const uint32_t queues = v ? broker_vhost_queue_count(v) : 0;
-    mgmt_after(m, STANDBY_POLL_MS + queues / QUEUES_PER_POLL_MS, look, t, &t->timer);
+    mgmt_after(t->duty->mgmt, retry_pause_ms(&t->retry, RETRY_SOON), look, t, &t->timer);
 }
 
 static void reopen_if_overdue(struct transition *t, const char *why)
