@@ -111,6 +111,7 @@ def test_a_queue_that_is_declared_again_keeps_its_bindings_and_their_auto_delete
 
 def test_a_deletion_after_the_cut_keeps_the_round_from_removing_anything(pair):
     pair.primary.queue("work")
+    pair.primary.publish("", "work", b"job")
     pair.follow()
     seen = []
 
