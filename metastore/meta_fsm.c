@@ -123,6 +123,7 @@ static void run_apply(struct meta_job *j)
 {
     struct meta_fsm *f = j->f;
     j->feed = feed_create();
+    const uint64_t config_index = f->tree.meta.config_index;
     struct reader r = reader_of(buf_span(&j->entries));
     while (reader_left(&r) > 0) {
         const uint64_t index = reader_u64(&r);
@@ -137,6 +138,11 @@ static void run_apply(struct meta_job *j)
             result.ref.session == f->config.session) {
             buf_bytes(&j->results, &result, sizeof(result));
         }
+    }
+    // After a restart the log is applied only once there is a majority, and the node looks for that at the
+    // addresses in the store. So a new member's record is stored before the member can get a vote.
+    if (f->tree.meta.config_index != config_index) {
+        must(tree_commit(&f->tree), "commit");
     }
     feed_ends(j->feed, &f->tree.meta);
 }

@@ -2,6 +2,7 @@
 import json
 import os
 import re
+import signal
 from pathlib import Path
 
 import pytest
@@ -71,7 +72,8 @@ def test_the_data_of_the_previous_release_is_resumed(box, has_data_dir):
         assert take_message(node) == b"left"
 
 
-def test_a_founder_that_was_joined_is_found_at_its_new_address(box):
+@pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
+def test_a_founder_that_was_joined_is_found_at_its_new_address(box, how):
     with Host(box, "first") as first, Host(box, "second") as second:
         for node in (first, second):
             node.configure("warren.cluster_secret = secret\n")
@@ -79,6 +81,7 @@ def test_a_founder_that_was_joined_is_found_at_its_new_address(box):
         second.ctl("join_cluster", f"warren@first=127.0.0.1:{first.cluster_port}")
         first.ctl("await_online_nodes", "2")
         leave_message(first)
+        first.stop(how)
         address = f"127.0.0.1:{box.spare_port()}"
         move_to(first, "new").configure("warren.cluster_secret = secret\n"
                                         f"warren.cluster.listener = {address}\n"

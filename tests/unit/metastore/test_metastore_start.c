@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: metastore node/base proto consensus consensus/raft consensus/solo gen
 // The metadata store over its life: starting with what it has, damage, snapshots.
+#include "metastore/meta_fsm.h"
 #include "tests/unit/metastore/metastore_nodes.h"
 #include <errno.h>
 #include <fcntl.h>
@@ -89,6 +90,24 @@ START_TEST(a_restarted_node_serves_what_it_has_without_a_majority)
     pump();
     ck_assert_str_eq(w.node[3].told[1],
                      "+q +r loaded ");  // And the replay of the same entries said nothing more.
+    node_stop(3);
+    temp_remove(dir);
+}
+END_TEST
+
+// A restarted node has to find a majority with the addresses in its store, before it can apply its log.
+START_TEST(what_precedes_a_change_of_members_is_stored_when_that_is_applied)
+{
+    node_3_with_disk();
+    struct answer a;
+    put(&a, 1, 0, "address", META_IF_ABSENT);
+    pump();
+    const struct meta_fsm *fsm = w.node[3].host.group.ctx;
+    ck_assert_ptr_nonnull(fsm->tree.txn);
+    log_append_entry(RECORD_CONFIG, NULL, 0);
+    pump();
+    ck_assert_uint_eq(w.node[3].host.group.applied, w.last);
+    ck_assert_ptr_null(fsm->tree.txn);
     node_stop(3);
     temp_remove(dir);
 }
@@ -471,6 +490,7 @@ int main(void)
     tcase_add_test(t, a_new_store_is_told_only_once_a_majority_proves_what_exists);
     tcase_add_test(t, numbers_are_known_to_be_given_with_what_was_seen_of_them_and_after_a_restart);
     tcase_add_test(t, a_restarted_node_serves_what_it_has_without_a_majority);
+    tcase_add_test(t, what_precedes_a_change_of_members_is_stored_when_that_is_applied);
     tcase_add_test(t, a_damaged_store_serves_nothing_until_it_is_rebuilt_and_proven);
     tcase_add_test(t, a_store_of_a_former_life_is_not_taken_over_by_a_new_replica);
     tcase_add_test(t, a_proof_counts_from_the_new_life_on_also_while_the_former_one_is_still_being_removed);
