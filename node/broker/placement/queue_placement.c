@@ -131,11 +131,12 @@ uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_
                                     : place_single(b, &c, is_balanced);
     } else {
         // The node that imports a queue says nothing about where its clients are, and must not get a replica
-        // of each.
+        // of each. One node declares all of a standby's copies, and must not lead them all either.
         const uint32_t size = initial_size(b, &c, type, settings);
         const bool has_no_home =
             op->is_spread || (op->is_imported && settings->leader_locator == QUEUE_LOCATOR_DEFAULT);
-        count = place_members(b, &c, size, is_balanced || (has_no_home && size < c.count), nodes);
+        const bool must_spread = op->copy_of != 0 || (has_no_home && size < c.count);
+        count = place_members(b, &c, size, is_balanced || must_spread, nodes);
     }
     free(c.nodes);
     return count;
