@@ -196,6 +196,12 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
 
 static void load_messages(struct mgmt_request *r)
 {
+    const char *why =
+        broker_vhost_why_unchangeable(broker_vhost_find(r->mgmt->broker, span_str(request_vhost_name(r))));
+    if (why) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "%s", why);
+        return;
+    }
     if (r->mgmt->config.alarms->all != 0) {
         mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "Warren has a memory or disk alarm");
         return;

@@ -76,10 +76,7 @@ void queue_service_barrier_done(struct queue_service *q, bool has_passed)
 static bool would_expire(const struct queue_replica *r)
 {
     const struct queue_fsm *f = queue_replica_state(r);
-    if (queue_fsm_is_passive(f)) {
-        return false;
-    }
-    if (f->may_expire) {
+    if (f->may_expire && !queue_fsm_is_passive(f)) {
         return queue_fsm_due(f) <= queue_clock_now(r);
     }
     // Kept messages that are giving way go whatever the policy says.

@@ -8,6 +8,7 @@
 // once far ahead when a leader started, the queue's time stays that far ahead, and keeps advancing at the
 // normal rate.
 #include "node/base/cluster_time.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_passive.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
@@ -113,6 +114,13 @@ enum rc queue_clock_tick(struct queue_replica *r, uint64_t now)
     return queue_lead_propose(r, QUEUE_COMMAND_TICK, span_of(&offset, sizeof(offset)), &d->tick_index);
 }
 
+// In a passive queue, time passes only for the kept messages.
+static int64_t passive_wait_ms(const struct queue_replica *r)
+{
+    const int64_t due = (int64_t)queue_keep_due(queue_replica_state(r));
+    return due != 0 ? due - queue_clock_now(r) : WAIT_MAX_MS;
+}
+
 uint64_t queue_clock_turn(struct queue_replica *r, uint64_t now)
 {
     const struct queue_fsm *f = queue_replica_state(r);
@@ -125,7 +133,7 @@ uint64_t queue_clock_turn(struct queue_replica *r, uint64_t now)
     if (d->tick_index > r->applied) {
         return UINT64_MAX;  // Applying it brings the next turn.
     }
-    const int64_t wait_ms = queue_fsm_is_passive(f) ? WAIT_MAX_MS : due - queue_clock_now(r);
+    const int64_t wait_ms = queue_fsm_is_passive(f) ? passive_wait_ms(r) : due - queue_clock_now(r);
     const int64_t drift = offset_of(r) - queue_fsm_extra(f)->clock_offset_ms;
     if (wait_ms > 0 && drift > -2 * SKEW_MS && drift < 2 * SKEW_MS) {
         return now + (uint64_t)(wait_ms < WAIT_MAX_MS ? wait_ms : WAIT_MAX_MS) * QUEUE_NS_PER_MS;

@@ -232,6 +232,9 @@ bool queue_copy_source_put_message(struct queue_copy_source *s, const struct que
     uint8_t *record = queue_copy_batch_put(batch, QUEUE_COPY_RECORD_MESSAGE, payload);
     memcpy(record, &fixed, sizeof(fixed));
     memcpy(record + sizeof(fixed), &e, sizeof(e));
+    if (e.has_follows) {
+        queue_enqueue_set_follows(record, 0);  // It is an index in another of the primary's logs.
+    }
     s->position.stored = fixed.seq;
     return true;
 }

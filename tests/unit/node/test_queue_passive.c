@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo proto gen
+// links: all
 // Passive queues in the state machine, their map of ids, and the check of batches.
 #include "copy_kit.h"
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_passive.h"
+#include "node/queue/leader/queue_copy_source.h"
 #include "queue_kit.h"
 #include "tests/unit/suite.h"
 
@@ -345,6 +346,33 @@ START_TEST(a_purge_reports_its_departures_or_that_they_are_too_many)
 }
 END_TEST
 
+// The queue's TTL is 1000 ms. The command's spans are no longer valid.
+static struct queue_command sent_for(struct queue_publish p)
+{
+    struct queue_copy_source source = {.position = at, .ttl_ms = 1000};
+    struct buf batch = {0};
+    struct queue_command sent;
+    kit_enqueue(&k, CLIENT, p);
+    const struct queue_copied m = {.ref = k.fx.arrival.ref};
+    ck_assert(queue_copy_source_put_message(&source, &m, buf_span(&k.cmd), &batch));
+    struct reader r = reader_of(buf_span(&batch));
+    ck_assert_uint_eq(reader_u8(&r), QUEUE_COPY_RECORD_MESSAGE);
+    ck_assert_int_eq(queue_command_decode(reader_str32(&r), &sent), RC_OK);
+    buf_deinit(&batch);
+    return sent;
+}
+
+START_TEST(a_message_is_sent_with_its_deadline_and_without_a_position_in_another_log)
+{
+    kit_open(&k, CLIENT);
+    ck_assert_uint_eq(sent_for((struct queue_publish){.expiry_ms = -1, .follows = 99}).enqueue.follows, 0);
+    ck_assert_uint_eq(sent_for((struct queue_publish){.expiry_ms = 500}).fixed.known, LOCAL_MS + 501);
+    ck_assert_uint_eq(sent_for((struct queue_publish){.expiry_ms = 5000}).fixed.known, LOCAL_MS + 1001);
+    const struct queue_publish moved = {.expiry_ms = 5000, .restored = QUEUE_RESTORED_WITH_DEADLINE};
+    ck_assert_uint_eq(sent_for(moved).fixed.known, LOCAL_MS + 5001);
+}
+END_TEST
+
 // ---- the map and the batches ----
 
 START_TEST(the_map_agrees_with_an_array)
@@ -434,6 +462,7 @@ int main(void)
     tcase_add_test(t, a_pause_is_followed);
     tcase_add_test(t, a_frozen_queue_loses_only_what_is_acknowledged);
     tcase_add_loop_test(t, a_purge_reports_its_departures_or_that_they_are_too_many, 0, 2);
+    tcase_add_test(t, a_message_is_sent_with_its_deadline_and_without_a_position_in_another_log);
     tcase_add_test(t, the_map_agrees_with_an_array);
     tcase_add_loop_test(t, a_damaged_batch_is_refused, QUEUE_COPY_ADD, QUEUE_COPY_DONE);
     tcase_add_loop_test(t, a_batch_carries_no_other_command, 0, 2);
