@@ -215,6 +215,28 @@ def test_what_rabbitmq_cannot_hold_is_named_and_needs_a_flag(s, other, warren):
     assert s.numbers(other, "q") == [0, 1]
 
 
+@pytest.mark.parametrize("options", [(), ("--cutover",), ("--messages-only",)])
+def test_kept_messages_are_named_and_stay_in_warren(s, other, warren, options):
+    def kept():
+        return warren.json("n1", "list_queues", "-p", s.vhost, "messages_kept")[0]["messages_kept"]
+    s.fill(other, "q", "quorum", [0, 1])
+    s.run("--from", *{"--cutover"} & set(options))
+    keys = {"keep-for": "1h", "keep-max-bytes": 100_000}
+    put(warren, "policies", s.vhost, "keep", pattern="q", definition={**keys, "max-length": 9})
+    assert s.numbers(warren, "q") == [0, 1]
+    wait_until(lambda: kept() == 2, "the kept messages")
+    s.fill(warren, "q", "quorum", [2])
+    with s.channel(warren) as channel:
+        refused = s.call("--to", *options)
+        assert channel.queue_declare("q", passive=True).method.message_count == 1
+    assert refused.returncode == 65 and "2 kept messages" in refused.stdout
+    s.run("--to", *options, "--skip-unsupported")
+    assert s.numbers(other, "q") == [2] and kept() == 2
+    if "--messages-only" not in options:
+        assert all(key in refused.stdout for key in keys)
+        assert Api(other).get(path("policies", s.vhost, "keep"))["definition"] == {"max-length": 9}
+
+
 def test_a_deleted_user_is_named_when_it_returns_and_its_deletion_can_go_back(s, other, warren):
     left = f"left-{s.vhost}"
     s.add_user(other, left)
@@ -433,6 +455,65 @@ def test_the_buffer_of_a_downstream_moves_and_goes_on_filling(s, third, way):
     await_numbers(s, third, {0, 1})
 
 
+def test_the_way_back_without_a_cutover_names_the_buffers_that_stay(s, other, warren):
+    s.run("--from")
+    put(other, "cluster-name", name="old")
+    put(warren, "parameters", "federation-upstream", s.vhost, "up", value={"uri": "amqp://"})
+    assert "give RabbitMQ that name" in s.call("--to", "--dry-run").stdout
+
+
+# ---- standbys ----
+
+def follow(s, primary, standby):
+    put(primary, "permissions", s.vhost, "guest", **EVERYTHING)
+    standby.ctl("n1", "start_standby", "-p", s.vhost, "--interval", "0.1", "--uri",
+                f"amqp://guest:guest@127.0.0.1:{primary.port('n1')}/{s.vhost}")
+    wait_until(lambda: Api(standby).get(path("standby", s.vhost))["state"] == "following", "the first copy")
+
+
+def assert_refused_both_ways(s, reason, *modes):
+    before = s.access(s.other)
+    for way, mode, dry in itertools.product(WAYS, modes, [["--dry-run"], []]):
+        done = s.call(way, *mode.split(), *dry, "--keep-existing")
+        assert done.returncode == 65 and reason in done.stdout + done.stderr, done
+    assert s.access(s.other) == before
+
+
+def test_nothing_moves_into_or_out_of_a_standby(s, other, warren, third):
+    s.fill(other, "q", "quorum", [0])
+    s.fill(third, "q", "quorum", [1])
+    follow(s, third, warren)
+    assert_refused_both_ways(s, "state 'standby'", "", "--messages-only", "--prepare", "--cutover", "--abort")
+    warren.ctl("n1", "promote_standby", "-p", s.vhost)
+    assert (s.numbers(other, "q"), s.numbers(warren, "q")) == ([0], [1])
+
+
+def test_a_primary_takes_part_in_a_move_but_not_in_a_cutover(s, other, warren, third):
+    s.fill(other, "q", "quorum", [0])
+    s.run("--from")
+    follow(s, warren, third)
+    assert_refused_both_ways(s, "stop_standby", "--prepare", "--cutover")
+    s.run("--to", "--keep-existing")
+    assert s.numbers(other, "q") == [0]
+    s.fill(other, "q", "quorum", [1])
+    s.run("--from", "--keep-existing")
+    third.ctl("n1", "promote_standby", "-p", s.vhost)
+    assert_refused_both_ways(s, "state 'handed_over'", "", "--cutover")
+    third.ctl("n1", "stop_standby", "-p", s.vhost)
+    assert s.call("--to", "--cutover", "--keep-existing",
+                  control=f"{third.root}/n1/control.sock").returncode == 0
+    assert s.numbers(other, "q") == [1]
+
+
+def test_a_standby_that_starts_during_the_checks_stops_the_cutover(s, other, warren, third):
+    begin(s, "--to")
+    with s.channel(warren) as channel:
+        assert s.interrupt(lambda data: b"moving_out" in data, lambda _: follow(s, warren, third),
+                           "--to", "--cutover")
+        channel.basic_publish("", "nowhere", "")
+    assert not s.served(other, ["amqp"])
+
+
 # ---- refusals ----
 
 @pytest.mark.parametrize("kind", ["classic", "quorum", "stream"])
@@ -579,7 +660,7 @@ def test_a_vhost_that_is_in_use_on_both_brokers_is_not_closed(s, other, warren):
 
 @pytest.mark.parametrize("options", [
     "--cutover --copy", "--prepare --abort", "--force", "--cutover --links now",
-    "--to http://a@127.0.0.1", "--messages-only --definitions-only"])
+    "--to http://a@127.0.0.1", "--messages-only --definitions-only", "--trust-permissions"])
 def test_options_that_contradict_each_other_are_refused(s, options):
     assert s.call("--from", *options.split()).returncode == 64
 

@@ -83,6 +83,10 @@ def test_messages_that_may_be_older_than_a_ttl_policy_are_named_and_can_be_kept(
         wait_until(lambda: not channel.queue_declare("orders", passive=True).method.message_count, "expiry")
 
 
+def test_the_copy_of_definitions_warns_of_a_ttl_policy_before_a_message_moves(migrate):
+    assert "--exempt-from-ttl keeps them" in migrate("--definitions-only", policies=[BRIEF]).stdout
+
+
 def test_messages_that_were_kept_from_a_ttl_outlast_a_backup(migrate, single, tmp_path):
     assert migrate("--exempt-from-ttl", "^ord", policies=[BRIEF]).returncode == 0
     single.ctl("n1", "backup", tmp_path / "backup")

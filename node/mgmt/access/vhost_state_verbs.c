@@ -4,6 +4,7 @@
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/broker/standby_records.h"
 #include "node/broker/vhost_state.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/operation.h"
@@ -24,10 +25,14 @@ static void get_vhost_state(struct mgmt_request *r)
                   feature_refusal(FEATURE_CLOSED_VHOSTS));
         return;
     }
-    const struct vhost_status s = broker_vhost_status(named_vhost(r));
-    mgmt_object(r, json_pack("{s:b, s:s, s:I, s:o}", "exists", named_vhost(r) != NULL, "state",
+    struct standby_record record;
+    standby_record_read(named_vhost(r), &record);
+    const struct vhost_status s = record.status;
+    mgmt_object(r, json_pack("{s:b, s:s, s:I, s:o, s:b}", "exists", named_vhost(r) != NULL, "state",
                              vhost_state_name(s.state), "epoch", (json_int_t)s.epoch, "notes",
-                             json_text(s.notes)));
+                             json_text(s.notes), "has_other_site",
+                             record.followed.id != 0 || record.following.id != 0));
+    standby_record_deinit(&record);
 }
 
 static void on_state_set(void *ctx, const struct broker_result *result)

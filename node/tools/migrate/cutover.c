@@ -50,6 +50,7 @@ static json_t *read_state(struct cutover *c)
     json_t *status = json_object_get(answer, "object"),
            *notes = json_loads(text_at(status, "notes"), 0, NULL);
     c->exists = json_is_true(json_object_get(status, "exists"));
+    c->has_other_site = json_is_true(json_object_get(status, "has_other_site"));
     c->epoch = (uint64_t)number_at(status, "epoch");
     json_decref(m->copied);
     m->copied = sync_set_unpack(text_at(notes, "copied"));
@@ -139,8 +140,23 @@ static json_t *read_remote(struct cutover *c)
     return c->is_dry_run ? NULL : remote_vhost_drop_record(&c->remote);
 }
 
+// A standby knows nothing of RabbitMQ, and could be promoted while that serves the vhost. One that starts
+// later changes the epoch, or finds the vhost closed.
+static json_t *check_no_standby(struct cutover *c)
+{
+    if (c->has_other_site) {
+        return cli_error(EXIT_DATAERR, "the vhost has a standby or a former primary, which could serve it "
+                                       "beside RabbitMQ. Run stop_standby here first");
+    }
+    return NULL;
+}
+
 static json_t *check_state(struct cutover *c)
 {
+    json_t *error = migration_check_state(c->vhost, c->state);
+    if (error) {
+        return error;
+    }
     if (is_moving(c) && (c->state != own_moving_state(c) || c->is_preparation)) {
         return cli_error(EXIT_DATAERR, "a cutover with %s is under way",
                          c->state == VHOST_MOVING_IN ? "--from" : "--to");
@@ -176,8 +192,9 @@ static json_t *run_checks(struct cutover *c, step_fn *const *checks, json_t *err
 static json_t *make_plan(struct cutover *c)
 {
     static step_fn *const always[] = {cutover_check_links,          cutover_check_cluster_name,
-                                      cutover_check_stream_clients, cutover_check_source,
-                                      cutover_warn_of_celery,       NULL};
+                                      cutover_check_stream_clients, cutover_check_permissions,
+                                      cutover_check_source,         cutover_warn_of_celery,
+                                      cutover_warn_of_user_ids,     NULL};
     static step_fn *const of_messages[] = {pass_messages, cutover_check_room, cutover_check_size,
                                            cutover_report_clients, NULL};
     json_t *error = pass_definitions(c, true);
@@ -197,6 +214,7 @@ static json_t *prepare_warren(struct cutover *c)
     // The report has dropped the plan's rows, so these give their warnings again.
     error = error ? error : cutover_check_links(c);
     error = error ? error : cutover_warn_of_celery(c);
+    error = error ? error : cutover_warn_of_user_ids(c);
     return error ? error : set_state(c, VHOST_CLOSED);
 }
 
@@ -389,8 +407,9 @@ static json_t *run(struct cutover *c)
 {
     static step_fn *const reading[] = {read_state, read_remote, check_state, cutover_remove_trial_vhost,
                                        NULL};
-    static step_fn *const checks[] = {cutover_check_nodes, cutover_check_destination_is_unused,
-                                      cutover_check_login, make_plan, NULL};
+    static step_fn *const checks[] = {
+        check_no_standby,    cutover_check_nodes, cutover_check_destination_is_unused,
+        cutover_check_login, make_plan,           NULL};
     json_t *error = run_steps(c, reading);
     if (error) {
         return error;

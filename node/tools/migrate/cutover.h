@@ -15,8 +15,9 @@ struct cutover {
     struct remote_vhost remote;
     const char *vhost;
     bool is_dry_run, is_preparation;
-    bool is_outward;  // Messages go to RabbitMQ: with --to, or when a cutover from it is aborted.
-    bool exists;      // In Warren, as are the next two.
+    bool is_outward;      // Messages go to RabbitMQ: with --to, or when a cutover from it is aborted.
+    bool exists;          // In Warren, as are the next three.
+    bool has_other_site;  // A standby, or a former primary.
     enum vhost_state state;
     uint64_t epoch;
     uint64_t closed_at_ms;      // 0 until this run has closed the vhost.
@@ -31,7 +32,6 @@ void cutover_report(struct cutover *c, const char *kind, const char *action,
 json_t *cutover_check_nodes(struct cutover *c);  // All of both brokers run.
 json_t *cutover_check_remote_nodes(struct cutover *c);
 json_t *cutover_check_destination_is_unused(struct cutover *c);
-json_t *cutover_check_login(struct cutover *c);  // Leaves a connection held if messages come from RabbitMQ.
 json_t *cutover_await_no_clients_in_warren(struct cutover *c);
 // These need the results of a pass.
 json_t *cutover_check_source(struct cutover *c);
@@ -40,10 +40,17 @@ json_t *cutover_check_room(struct cutover *c);
 json_t *cutover_report_clients(struct cutover *c);  // Also what they lose, and the expected pause.
 json_t *cutover_warn_of_celery(struct cutover *c);
 
-// cutover_links.c and cutover_size.c: each returns an error answer or NULL.
+// cutover_access.c, cutover_links.c and cutover_size.c: each returns an error answer or NULL.
+json_t *cutover_check_login(struct cutover *c);  // Leaves a connection held if messages come from RabbitMQ.
+json_t *cutover_warn_of_user_ids(struct cutover *c);
 json_t *cutover_check_links(struct cutover *c);  // Also decides whether closing waits for them to be listed.
 json_t *cutover_check_cluster_name(struct cutover *c);  // Needs a pass, and sets `takes_cluster_name`.
 json_t *cutover_take_cluster_name(struct cutover *c);
-json_t *
-cutover_check_size(struct cutover *c);  // Needs a pass. It may create a vhost in RabbitMQ for a moment.
-json_t *cutover_remove_trial_vhost(struct cutover *c);  // An interrupted run may have left that.
+// These need a pass, and may create a vhost in RabbitMQ for a moment.
+json_t *cutover_check_permissions(struct cutover *c);
+json_t *cutover_check_size(struct cutover *c);
+
+// cutover_trial.c. The first creates that vhost and opens `s` in it, which must be zeroed and keeps any
+// failure. Unless `pattern` is NULL, our user is granted only the names that match it.
+void cutover_enter_trial_vhost(struct cutover *c, const char *pattern, struct source *s);
+json_t *cutover_remove_trial_vhost(struct cutover *c);  // An interrupted run may have left it.

@@ -7,7 +7,6 @@
 #include "node/tools/migrate/hidden.h"
 #include "node/tools/migrate/http.h"
 #include "node/tools/migrate/remote_clients.h"
-#include "node/tools/migrate/source.h"
 #include <stdio.h>
 
 enum { SILENT_NODE_MS = 5000 };
@@ -205,44 +204,7 @@ json_t *cutover_warn_of_celery(struct cutover *c)
     return error;
 }
 
-// ---- access ----
-
-json_t *cutover_check_login(struct cutover *c)
-{
-    struct address *a = &c->migration->address;
-    json_t *error = source_hold(a, c->vhost);
-    if (!c->is_outward && !c->remote.record) {
-        return error;
-    }
-    // The vhost is closed or absent. That it refuses us proves the address and the password.
-    source_release(a);
-    if (strstr(text_at(error, "error"), "NOT_ALLOWED")) {
-        json_decref(error);
-        return NULL;
-    }
-    return error;
-}
-
-// Removing a binding that does not exist needs the permissions to write and to read that name, and does
-// nothing.
-static json_t *check_permissions(struct cutover *c, const char *queue)
-{
-    const struct address *a = &c->migration->address;
-    struct source s;
-    source_open(&s, a, c->vhost, queue);
-    if (!s.failure[0]) {
-        amqp_queue_unbind(s.connection, SOURCE_CHANNEL, amqp_cstring_bytes(queue), amqp_cstring_bytes(queue),
-                          amqp_cstring_bytes(a->connection_name), amqp_empty_table);
-        source_check_rpc(&s);
-    }
-    source_close(&s);
-    if (strstr(s.failure, "ACCESS_REFUSED")) {
-        return cli_error(EXIT_DATAERR,
-                         "the user '%s' needs the permissions to read and write the queue '%s' in RabbitMQ",
-                         a->user, queue);
-    }
-    return NULL;
-}
+// ---- messages that cannot move ----
 
 // Returns how many objects have messages that a reconnect would keep, and that a cutover cannot move.
 static size_t report_unmovable(struct cutover *c)
@@ -315,10 +277,7 @@ json_t *cutover_check_source(struct cutover *c)
     if (error || c->is_outward) {
         return error;
     }
-    for (size_t i = 0; !error && i < json_array_size(m->queues); i++) {
-        error = check_permissions(c, text_at(json_array_get(m->queues, i), "name"));
-    }
-    if (!error && report_unmovable(c) > 0 && !command_has_flag(m->command, "skip-unsupported")) {
+    if (report_unmovable(c) > 0 && !command_has_flag(m->command, "skip-unsupported")) {
         error = cli_error(EXIT_DATAERR,
                           "some messages cannot be moved; give --skip-unsupported to leave them behind");
     }

@@ -4,11 +4,9 @@
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/tools/migrate/cutover.h"
-#include "node/tools/migrate/http.h"
 #include "node/tools/migrate/unload.h"
 #include <stdlib.h>
 
-#define TRIAL_PREFIX "warren-cutover-size-trial-"
 enum { ALWAYS_TAKEN_BYTES = 1024 };
 
 // Publishers are still at work, so it reads only as many messages as the plan has counted.
@@ -35,18 +33,9 @@ static json_t *measure_queue(struct cutover *c, json_t *queue, uint64_t *largest
     return error;
 }
 
-// RabbitMQ gives the user who creates a vhost all permissions in it.
 static void publish_on_trial(struct cutover *c, uint64_t bytes, struct source *s)
 {
-    const struct address *a = &c->migration->address;
-    assert(!a->held);
-    json_t *error = http_put(a, json_object(), "/api/vhosts/" TRIAL_PREFIX "%s", c->vhost);
-    json_t *name = json_sprintf(TRIAL_PREFIX "%s", c->vhost);
-    if (error) {
-        source_fail(s, "%s", text_at(error, "error"));
-    } else {
-        source_open(s, a, json_string_value(name), NULL);
-    }
+    cutover_enter_trial_vhost(c, NULL, s);
     const amqp_bytes_t body = {bytes, mem_zalloc(bytes)};
     if (!s->failure[0] &&
         source_check_status(s, amqp_basic_publish(s->connection, SOURCE_CHANNEL, amqp_empty_bytes,
@@ -56,19 +45,6 @@ static void publish_on_trial(struct cutover *c, uint64_t bytes, struct source *s
     }
     source_close(s);
     free(body.bytes);
-    json_decref(name);
-    json_decref(error);
-}
-
-json_t *cutover_remove_trial_vhost(struct cutover *c)
-{
-    const struct address *a = &c->migration->address;
-    json_t *found, *error = http_find(a, &found, "/api/vhosts/" TRIAL_PREFIX "%s/permissions", c->vhost);
-    if (found && !c->is_dry_run) {
-        error = http_delete(a, "/api/vhosts/" TRIAL_PREFIX "%s", c->vhost);
-    }
-    json_decref(found);
-    return error;
 }
 
 static json_t *try_size(struct cutover *c, json_t *queue, uint64_t bytes)

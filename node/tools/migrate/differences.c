@@ -53,19 +53,23 @@ void migration_report_ttl(struct migration *m, json_t *queue, uint64_t ready)
     json_decref(text);
 }
 
-// Warren does not take the name by itself. The source still runs, and each would get a part of the messages.
-void migration_report_cluster_name(struct migration *m, json_t *document, const char *name)
+// Only a cutover passes the name on. Otherwise the source's links still run, and would take a part of the
+// messages from a shared buffer.
+void migration_report_cluster_name(struct migration *m, json_t *document)
 {
     if (!entry_with(json_object_get(document, "parameters"), "component", "federation-upstream") ||
         entry_with(json_object_get(document, "global_parameters"), "name", "cluster_name")) {
         return;
     }
     json_t *answer = migration_ask(m, "cluster_name", json_array(), json_object(), NULL);
-    if (strcmp(text_at(json_object_get(answer, "object"), "name"), name) != 0) {
-        json_t *text =
-            json_sprintf("federated exchanges get new buffer queues upstream, and those named for '%s' stay "
-                         "there; to take them over, first give Warren that name with set_cluster_name",
-                         escape_name(span_str(name)).text);
+    const char *own = text_at(json_object_get(answer, "object"), "name"),
+               *remote = text_at(m->overview, "cluster_name");
+    const bool is_outward = command_option(m->command, "to") != NULL;
+    if (strcmp(own, remote) != 0) {
+        json_t *text = json_sprintf(
+            "federated exchanges get new buffer queues upstream, and those named for '%s' stay "
+            "there; to take them over, first give %s that name with set_cluster_name",
+            escape_name(span_str(is_outward ? own : remote)).text, is_outward ? "RabbitMQ" : "Warren");
         migration_report(m, "definitions", NULL, "warning", PLAN_NO_COUNT, json_string_value(text));
         json_decref(text);
     }

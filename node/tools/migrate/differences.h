@@ -8,7 +8,7 @@ json_t *migration_check_ttl_option(const struct migration *m);  // Returns an er
 bool migration_exempts_from_ttl(const struct migration *m, const char *queue);
 // Warns if a policy's TTL will apply to messages that it may not apply to at the source.
 void migration_report_ttl(struct migration *m, json_t *queue, uint64_t ready);
-// Warns if the document has upstreams, and Warren will not have the source's name.
-void migration_report_cluster_name(struct migration *m, json_t *document, const char *name);
+// Warns if the document has upstreams, and the destination will not have the source's name.
+void migration_report_cluster_name(struct migration *m, json_t *document);
 // Removes the warnings of an import that its plan has given already.
 void migration_drop_repeated_warnings(const struct migration *m, json_t *warnings);

@@ -95,6 +95,9 @@ static json_t *check_options(const struct command *c)
     if (is_given(c, "force") && !(is_given(c, "from") && is_given(c, "abort"))) {
         return cli_error(EXIT_USAGE, "--force needs --from and --abort");
     }
+    if (is_given(c, "trust-permissions") && !cutover_is_asked(c)) {
+        return cli_error(EXIT_USAGE, "--trust-permissions needs --prepare or --cutover");
+    }
     if (cutover_is_asked(c) && !command_option(c, "vhost")) {
         return cli_error(EXIT_USAGE, "a cutover switches one vhost at a time; name it with -p");
     }

@@ -112,6 +112,37 @@ json_t *migration_export(struct migration *m, json_t **out)
     return error || !m->remote ? error : migration_add_federation_routes(m, *out);
 }
 
+json_t *migration_check_state(const char *vhost, enum vhost_state state)
+{
+    if (state < VHOST_STANDBY) {
+        return NULL;
+    }
+    return cli_error(EXIT_DATAERR,
+                     "the vhost '%s' has the state '%s' in Warren. Migrate it on the cluster where it is "
+                     "open, and name any other vhost with -p",
+                     escape_name(span_str(vhost)).text, vhost_state_name(state));
+}
+
+json_t *migration_check_states(struct migration *m, json_t *document)
+{
+    json_t *vhosts,
+        *error = migration_list(m, "list_vhosts", NULL, json_pack("[s, s]", "name", "state"), &vhosts);
+    if (number_at(error, "exit") == EXIT_USAGE) {  // An older node has neither the column nor standbys.
+        json_decref(error);
+        error = NULL;
+    }
+    for (size_t i = 0; !error && i < json_array_size(vhosts); i++) {
+        json_t *vhost = json_array_get(vhosts, i);
+        enum vhost_state state;
+        if (vhost_state_parse(text_at(vhost, "state"), &state) && state != VHOST_OPEN &&
+            entry_with(json_object_get(document, "vhosts"), "name", text_at(vhost, "name"))) {
+            error = migration_check_state(text_at(vhost, "name"), state);
+        }
+    }
+    json_decref(vhosts);
+    return error;
+}
+
 int64_t number_at(json_t *object, const char *key)
 {
     return json_integer_value(json_object_get(object, key));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // One run of `warrenctl migrate`, and its steps. Everything blocks, on the program's only thread.
 #pragma once
+#include "node/broker/vhost_state.h"
 #include "node/tools/ctl/import_plan.h"
 #include "node/tools/ctl/plan_rows.h"
 #include "node/tools/migrate/address.h"
@@ -60,6 +61,9 @@ json_t *answer_error(json_t *answer);  // Takes it, and gives it back unless it 
 json_t *migration_list(struct migration *m, const char *verb, const char *vhost, json_t *columns,
                        json_t **out);
 json_t *migration_export(struct migration *m, json_t **out);
+// These two return an error answer if a vhost of Warren is a standby or takes part in a promotion.
+json_t *migration_check_state(const char *vhost, enum vhost_state state);
+json_t *migration_check_states(struct migration *m, json_t *document);   // Of all vhosts that it names.
 int64_t number_at(json_t *object, const char *key);                      // 0 if there is no such integer.
 json_t *entry_with(json_t *entries, const char *key, const char *text);  // The first one, or NULL.
 // Removes the entries of a section for which `is_removed` returns true.

@@ -284,6 +284,9 @@ static void choose_queues(struct migration *m, json_t *queues, json_t *left_out)
             continue;
         }
         import_plan_compare(&m->plan, q, "at the source", m->rows);
+        if (m->is_definitions_only && !migration_is_stream(q)) {
+            migration_report_ttl(m, q, (uint64_t)number_at(restore_get(m->statistics, q), "messages_ready"));
+        }
         json_array_append(m->queues, q);
     }
 }
@@ -346,7 +349,7 @@ static json_t *plan_document(struct migration *m, json_t *users, json_t **refusa
     if (!error && m->remote) {
         error = sync_into_warren(m, users, &synced);
     } else if (!error) {
-        migration_report_cluster_name(m, m->document, text_at(m->overview, "cluster_name"));
+        migration_report_cluster_name(m, m->document);
     }
     error = error ? error : report_guest(m, users);
     error = error ? error : plan_and_import(m, m->document, &synced, refusal);
@@ -368,6 +371,9 @@ json_t *migration_definitions(struct migration *m, json_t **refusal)
     }
     if (!error && vhost) {
         error = keep_only(m->document, vhost);
+    }
+    if (!error && !m->remote) {
+        error = migration_check_states(m, m->document);
     }
     error = error ? error : plan_document(m, users, refusal);
     if (m->remote) {

@@ -43,8 +43,9 @@ static void lose(struct reduction *r, const char *kind, json_t *entry, const cha
     char detail[400];
     snprintf(detail, sizeof(detail), "%s%s", what, name);
     migration_report(r->migration, kind, entry, "unsupported", PLAN_NO_COUNT, detail);
-    // Closing the clients may itself delay messages and store wills, and that must not stop a cutover.
-    r->losses += !(r->migration->is_closed && mgmt_has_word("waiting retained", kind));
+    // Closing the clients may itself delay or keep messages and store wills, and that must not stop a
+    // cutover.
+    r->losses += !(r->migration->is_closed && mgmt_has_word("waiting kept retained", kind));
 }
 
 static bool has_plugin(const struct reduction *r, const char *part_of_name)
@@ -215,12 +216,18 @@ static bool reduce_binding(void *ctx, json_t *entry)
 
 // ---- what definitions do not show ----
 
-static void report_other_queues(struct reduction *r)
+static void report_messages_that_stay(struct reduction *r)
 {
     const char *key;
     json_t *queue;
     json_object_foreach(r->counts, key, queue)
     {
+        if (number_at(queue, "messages_kept") > 0 && !r->migration->is_abort) {
+            char count[24];
+            snprintf(count, sizeof(count), "%lld", (long long)number_at(queue, "messages_kept"));
+            lose(r, "kept", queue, count,
+                 " kept messages stay in Warren; first replay those that are needed");
+        }
         if (json_object_get(queue, "is_exported") || restore_get(r->gone_queues, queue)) {
             continue;
         }
@@ -236,14 +243,18 @@ static void report_other_queues(struct reduction *r)
 static json_t *survey_vhost(struct reduction *r, const char *vhost)
 {
     struct migration *m = r->migration;
-    json_t *queues,
-        *error = migration_list(m, "list_queues", vhost,
-                                json_pack("[s, s, s, s, s, s, s, s, s, s]", "vhost", "name", "exclusive",
-                                          "auto_delete", "consumers", "paused", "messages",
-                                          "messages_delayed", "messages_dlx", "message_bytes"),
-                                &queues);
+    json_t *queues, *error = migration_list(m, "list_queues", vhost,
+                                            json_pack("[s, s, s, s, s, s, s, s, s, s, s]", "vhost", "name",
+                                                      "exclusive", "auto_delete", "consumers", "paused",
+                                                      "messages", "messages_delayed", "messages_dlx",
+                                                      "messages_kept", "message_bytes"),
+                                            &queues);
     json_object_update_new(r->counts, restore_index(queues));
     json_decref(queues);
+    if (number_at(error, "exit") == EXIT_USAGE) {  // An older node lacks a column.
+        json_decref(error);
+        return cli_error(EXIT_UNAVAILABLE, "--to needs a node that runs this version of Warren");
+    }
     json_t *entry = json_pack("{s:s, s:s}", "vhost", vhost, "name", vhost);
     json_t *mqtt = backup_ask(&m->target, backup_request(&m->target, "backup_mqtt", entry));
     if (number_at(mqtt, "messages") > 0) {
@@ -279,7 +290,7 @@ json_t *portable_reduce(struct migration *m, json_t *document, size_t *losses)
             section_remove(document, definitions_sections[s].key, reducers[s], &r);
         }
     }
-    report_other_queues(&r);
+    report_messages_that_stay(&r);
     *losses = r.losses;
     json_decref(nodes);
     json_decref(r.counts);

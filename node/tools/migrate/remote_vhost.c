@@ -201,13 +201,33 @@ static json_t *take_tag_back(struct remote_vhost *v)
     return save_record(v);
 }
 
-// Without the hash, the change would clear the password.
+static bool user_has_tag(json_t *user, const char *tag)
+{
+    struct entry_tags tags = {0};
+    struct buf why = {0};
+    bool has_tag = false;
+    if (entry_tags(user, "tags", &tags, &why)) {
+        for (uint32_t i = 0; i < tags.count; i++) {
+            has_tag |= strcmp(tags.items[i], tag) == 0;
+        }
+    }
+    entry_tags_deinit(&tags);
+    buf_deinit(&why);
+    return has_tag;
+}
+
+// Without the hash, a change of the tags would clear the password.
+bool remote_user_can_impersonate(json_t *user)
+{
+    return user_has_tag(user, "impersonator") ||
+           (json_object_get(user, "password_hash") && !user_has_tag(user, "protected"));
+}
+
 static json_t *lend_tag(struct remote_vhost *v, json_t *user)
 {
     json_t *tagged = json_deep_copy(user), *error = NULL;
     set_impersonator(tagged, true);
-    if (definitions_difference(SECTION_USERS, tagged, user) && json_object_get(user, "password_hash") &&
-        !strstr(text_at(tagged, "tags"), "protected")) {
+    if (!user_has_tag(user, "impersonator") && remote_user_can_impersonate(user)) {
         json_object_set(v->record, "tagged_user", json_object_get(user, "name"));
         error = save_record(v);
         error = error ? error : put_user(v, tagged);

@@ -32,6 +32,7 @@ void remote_vhost_deinit(struct remote_vhost *v);
 json_t *remote_vhost_record(struct remote_vhost *v);
 // Lets our user do everything in the vhost. `impersonates` is for publishing with others' user ids.
 json_t *remote_vhost_grant(struct remote_vhost *v, bool impersonates);
+bool remote_user_can_impersonate(json_t *user);  // It has the tag, or can be lent it.
 // Takes back our user's permission and the tag.
 json_t *remote_vhost_withdraw(struct remote_vhost *v);
 // Makes the address hold a connection. That may lift the limit, so the vhost must be closed in Warren.

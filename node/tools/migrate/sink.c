@@ -66,14 +66,20 @@ static bool can_keep_exchange(const struct sink *k, const struct load_record *m)
 }
 
 // The name follows from the queue's, so an exchange that an interrupted run has left leads to the same queue.
+struct sink_exchange sink_exchange_of(const char *queue)
+{
+    struct sink_exchange exchange = {SINK_EXCHANGE_PREFIX};
+    uint8_t hash[SHA256_DIGEST_LENGTH];
+    SHA256((const uint8_t *)queue, strlen(queue), hash);
+    base64_write(span_of(hash, NAME_DIGEST_BYTES), exchange.name + strlen(SINK_EXCHANGE_PREFIX));
+    return exchange;
+}
+
 static void declare_exchange(struct sink *k)
 {
     struct source *s = &k->link;
-    uint8_t hash[SHA256_DIGEST_LENGTH];
-    SHA256((const uint8_t *)s->queue, strlen(s->queue), hash);
-    memcpy(k->exchange, SINK_EXCHANGE_PREFIX, sizeof(SINK_EXCHANGE_PREFIX));
-    base64_write(span_of(hash, NAME_DIGEST_BYTES), k->exchange + strlen(SINK_EXCHANGE_PREFIX));
-    const amqp_bytes_t name = amqp_cstring_bytes(k->exchange);
+    k->exchange = sink_exchange_of(s->queue);
+    const amqp_bytes_t name = amqp_cstring_bytes(k->exchange.name);
     amqp_exchange_declare(s->connection, SOURCE_CHANNEL, name, amqp_cstring_bytes("fanout"), 0, /*durable=*/1,
                           /*auto_delete=*/1, 0, amqp_empty_table);
     if (source_check_rpc(s)) {
@@ -88,7 +94,7 @@ void sink_publish(struct sink *k, const struct load_record *message)
     assert(k->count < SINK_BATCH_MAX);
     struct source *s = &k->link;
     const bool keeps_exchange = can_keep_exchange(k, message);
-    if (!keeps_exchange && !k->exchange[0] && !s->failure[0]) {
+    if (!keeps_exchange && !k->exchange.name[0] && !s->failure[0]) {
         declare_exchange(k);
     }
     amqp_pool_t pool;
@@ -101,7 +107,7 @@ void sink_publish(struct sink *k, const struct load_record *message)
     if (!s->failure[0]) {
         source_check_status(s, amqp_basic_publish(s->connection, SOURCE_CHANNEL,
                                                   keeps_exchange ? bytes_of(message->exchange)
-                                                                 : amqp_cstring_bytes(k->exchange),
+                                                                 : amqp_cstring_bytes(k->exchange.name),
                                                   bytes_of(message->routing_key), /*mandatory=*/1, 0,
                                                   properties, bytes_of(message->body)));
     }
@@ -160,8 +166,8 @@ size_t sink_await(struct sink *k)
 void sink_close(struct sink *k)
 {
     struct source *s = &k->link;
-    if (k->exchange[0] && s->has_channel && !s->is_broken) {
-        amqp_exchange_delete(s->connection, SOURCE_CHANNEL, amqp_cstring_bytes(k->exchange), 0);
+    if (k->exchange.name[0] && s->has_channel && !s->is_broken) {
+        amqp_exchange_delete(s->connection, SOURCE_CHANNEL, amqp_cstring_bytes(k->exchange.name), 0);
         source_check_rpc(s);
     }
     source_close(s);

@@ -9,10 +9,15 @@
 #define SINK_EXCHANGE_PREFIX "warren-migrate."
 enum { SINK_BATCH_MAX = 500 };
 
+struct sink_exchange {
+    char name[64];
+};
+struct sink_exchange sink_exchange_of(const char *queue);  // The temporary one.
+
 struct sink {
     struct source link;
     json_t *routes;                     // Borrowed; it may be NULL.
-    char exchange[64];                  // Empty until it is declared.
+    struct sink_exchange exchange;      // Empty until it is declared.
     uint64_t settled;                   // The messages of earlier batches.
     size_t count;                       // Those of this one.
     bool is_confirmed[SINK_BATCH_MAX];  // Set by sink_await.

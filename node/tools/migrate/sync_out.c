@@ -2,6 +2,7 @@
 // The definitions on their way from Warren to RabbitMQ (sync.h). Everything is decided before anything is
 // written.
 #include "node/tools/ctl/backup.h"
+#include "node/tools/migrate/differences.h"
 #include "node/tools/migrate/http.h"
 #include "node/tools/migrate/portable.h"
 #include "node/tools/migrate/remote_vhost.h"
@@ -288,6 +289,7 @@ static json_t *read_both(struct sync *y, size_t *losses)
     error = error ? error : backup_select_vhost(&m->target, y->wanted);
     if (!error && !m->remote) {
         error = migration_check_is_another_cluster(m);
+        error = error ? error : migration_check_states(m, y->wanted);
         error = error ? error : check_all_are_open(y);
     }
     error = error ? error : portable_reduce(m, y->wanted, losses);
@@ -314,6 +316,9 @@ static json_t *plan_and_write(struct outward *o, size_t losses, json_t **refusal
         if (!m->remote &&
             entry_with(sync_entries(o->sync.existing, SECTION_USERS), "name", m->address.user)) {
             admit_own_user(o);
+        }
+        if (!m->remote) {
+            migration_report_cluster_name(m, o->sync.wanted);
         }
         migration_hold_links(m, o->sync.written, m->is_definitions_only);
     }
