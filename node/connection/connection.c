@@ -18,8 +18,8 @@ const char *connection_cause_text(enum connection_cause cause)
         [CAUSE_STUCK] = "the client has read nothing for 30 s, and other consumers need the memory or disk",
         [CAUSE_WITHHELD] =
             "the client has taken no delivery for 30 s, and other clients need the memory or disk",
-        [CAUSE_UNFINISHED] = "a message has been unfinished for 30 s, and other clients need its memory",
-        [CAUSE_DAMAGED] = "its output was damaged in the temporary file on this node's disk",
+        [CAUSE_UNFINISHED] = "messages have been unfinished for 30 s, and other clients need the memory",
+        [CAUSE_DAMAGED] = "its data was damaged in the temporary file on this node's disk",
     };
     assert(cause < sizeof(TEXTS) / sizeof(TEXTS[0]));
     return TEXTS[cause];
@@ -32,6 +32,7 @@ void connection_check_invariants(const struct connection *c)
     assert((c->first_piece == NULL) == (c->piece_bytes == 0));
     assert((c->socket == NULL) == (c->state == CONNECTION_DETACHED));
     assert((c->partial == NULL) == (c->partial_charged == 0));
+    assert(!c->partial || !c->partial->spill || (c->pauses & PAUSE_PARTIAL));
     assert(!connection_is_starved(c) || c->is_full);
     assert(c->is_handling || c->state == CONNECTION_OPEN || connection_input_waiting(c) == 0);
     assert(c->state != CONNECTION_REFUSING || c->timeout_at != UINT64_MAX);

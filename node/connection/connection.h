@@ -50,11 +50,19 @@ enum connection_cause {
     CAUSE_UNREAD,      // Its input is paused, and it has read nothing for CONNECTION_STALL_MS.
     CAUSE_STUCK,       // It has read next to nothing for that long, and others need the memory.
     CAUSE_WITHHELD,    // It has taken no withheld delivery for that long, and others need the memory.
-    CAUSE_UNFINISHED,  // A large message has hardly grown for that long, and BUDGET_PARTIAL is spent.
-    CAUSE_DAMAGED,     // Output that was spilled to disk cannot be read back.
+    CAUSE_UNFINISHED,  // Its messages have hardly grown or kept the turn for that long (partial.c).
+    CAUSE_DAMAGED,     // What was spilled to disk cannot be read back.
 };
 // A sentence for the log, such as "missed heartbeats from the client".
 const char *connection_cause_text(enum connection_cause cause);
+
+// While no frame is handled, the bytes may be on disk. The buffer then has a length but no memory, and may
+// only be emptied or freed. They come back at another address.
+struct unfinished_buffer {
+    struct buf *bytes;  // Not empty.
+    size_t charged;     // How many of them count as unfinished.
+    bool is_in_use;     // The protocol may need them without a further frame, so they stay.
+};
 
 // Why no frame is handled and the socket is not read. These are bits.
 enum connection_pause {
@@ -121,6 +129,9 @@ struct connection_ops {
     // none.
     bool (*skips_gate)(struct connection *c, struct span frame);
     void (*held_at_gate)(struct connection *c, struct span frame);  // That frame has begun to wait.
+    // For a protocol that interleaves messages. Appends a struct unfinished_buffer for each buffer behind
+    // connection_keep_unfinished. A buffer keeps its address and its rank in the list until it is emptied.
+    void (*list_unfinished)(struct connection *c, struct buf *list);
     // Further timers of the protocol, as in struct protocol. They stop at CONNECTION_CLOSED.
     uint64_t (*deadline)(const struct connection *c);
     void (*tick)(struct connection *c, uint64_t now_ns);
@@ -148,12 +159,12 @@ struct connection_io {
 struct connection_set {
     struct budget *budget;
     const struct clock *clock;
-    struct gate *gate;        // The owner sets it. May be NULL.
-    struct spills *spills;    // The same.
-    struct list spillable;    // In place of `holding`, while some of that output could be spilled.
-    struct list due;          // connection.due_link: they run in the next turn.
-    struct list holding;      // connection.holding_link: much output waits, so they may be stuck.
-    struct list partials;     // connection_partial.link: they have unfinished messages, oldest first.
+    struct gate *gate;      // The owner sets it. May be NULL.
+    struct spills *spills;  // The same.
+    struct list spillable;  // In place of `holding`, while some of that output could be spilled.
+    struct list due;        // connection.due_link: they run in the next turn.
+    struct list holding;    // connection.holding_link: much output waits, so they may be stuck.
+    struct list partials;   // connection_partial.link: they have unfinished messages. The first has the turn.
     uint64_t stuck_check_at;  // When `holding` is looked at next, while memory is needed.
     bool is_memory_wanted;    // See connection_want_memory.
     bool may_have_starved;
@@ -271,7 +282,7 @@ static inline size_t connection_input_waiting(const struct connection *c)
 // Input that it has put aside (BUDGET_INPUT).
 void connection_keep_input(struct connection *c, uint64_t bytes);
 // Messages that arrive in several frames (BUDGET_PARTIAL). While that share is spent, only the connection
-// with the oldest of them is read, and none while publishes have spent theirs. See CAUSE_UNFINISHED.
+// whose turn it is gets read, and none while publishes have spent theirs. See CAUSE_UNFINISHED.
 void connection_keep_unfinished(struct connection *c, uint64_t bytes);
 // Deliveries that wait for the peer's credit or window (BUDGET_OUTPUT). A smaller number than before counts
 // as progress. See CAUSE_WITHHELD.

@@ -271,12 +271,16 @@ static void handle(struct connection *c, struct span fresh)
     }
     tidy_buffer(c);
     const size_t length = large_frame_length(c);
+    charge(c, length > 0 && length != length_before && !c->has_backlog);
     if (c->partial && length_before > 0 && c->frames != frames_before) {
         c->partial_checks = CONNECTION_MOVED;
         c->partial->mark = connection_partial_length(c);
+        c->partial->allowed = c->partial->in_memory;  // It is only what was read beyond the frame.
         connection_finish_partial(c, length_before);
     }
-    charge(c, length > 0 && length != length_before && !c->has_backlog);
+    if (c->partial) {
+        connection_spill_partial_if_due(c);
+    }
     update_reading(c);
     if (c->is_limited) {
         connection_release_if_due(c);

@@ -2,18 +2,41 @@
 // Connections that have unfinished messages, and which of them may add to those.
 //
 // One that lacks memory waits in the line of the share that lacks it. Only finishing a message frees any of
-// BUDGET_PARTIAL, so that line alone would never move. The connection with the oldest message therefore goes
-// on beyond the share, and `partials` keeps all of them in order of age to find it.
+// BUDGET_PARTIAL, so that line alone would never move. The first connection in `partials` therefore has the
+// turn, and goes on beyond the share.
+//
+// A connection that interleaves messages still has some when its turn ends. They stay in memory until the
+// share is spent twice, and beyond that they wait on disk for its next turn (partial_spill.c). So memory
+// holds at most twice the share, the messages of one connection, and about one read for each of the others.
 #include "node/connection/parts.h"
 #include <stdlib.h>
 
-enum { TURN_BYTES = 1 << 20 };
+enum {
+    TURN_BYTES = 1 << 20,
+    KEPT_BYTES_MIN = 256 << 10,  // A connection can get as much with one read, without having the turn.
+};
 
-static struct connection_partial *oldest(const struct connection_set *set)
+static struct connection_partial *first(const struct connection_set *set)
 {
     return list_is_empty(&set->partials) ? NULL
                                          : list_entry(set->partials.next, struct connection_partial, link);
 }
+
+static bool is_spent_twice(const struct connection_set *set)
+{
+    const struct budget_account *all = &set->budget->accounts[BUDGET_PARTIAL];
+    return all->used / 2 >= all->limit;
+}
+
+static void charge(struct connection *c)
+{
+    struct connection_partial *p = c->partial;
+    const uint64_t on_disk = min_u64(connection_partial_on_disk(c), c->partial_charged);
+    budget_set(c->set->budget, BUDGET_PARTIAL, &p->in_memory, c->partial_charged - on_disk);
+    p->allowed = is_spent_twice(c->set) ? min_u64(p->allowed, p->in_memory) : p->in_memory;
+}
+
+// ---- waiting ----
 
 // The account for which it has to wait, or BUDGET_KINDS.
 static enum budget_kind lacking(const struct connection *c)
@@ -22,25 +45,140 @@ static enum budget_kind lacking(const struct connection *c)
     if (c->partial_charged >= BUDGET_WINDOW_MIN && budget_is_spent(b, BUDGET_PUBLISHES)) {
         return BUDGET_PUBLISHES;
     }
-    return c->partial != oldest(c->set) && budget_is_spent(b, BUDGET_PARTIAL) ? BUDGET_PARTIAL : BUDGET_KINDS;
+    return c->partial != first(c->set) && budget_is_spent(b, BUDGET_PARTIAL) ? BUDGET_PARTIAL : BUDGET_KINDS;
 }
 
 static void ask_for_room(struct budget_waiter *w)
 {
     struct connection *c = container_of(w, struct connection_partial, waiter)->connection;
+    assert(!c->partial->spill);
     const enum budget_kind kind = lacking(c);
     budget_leave(w);
     const bool may_go_on = kind == BUDGET_KINDS || budget_admits(c->set->budget, kind, w, ask_for_room);
     connection_set_pause(c, PAUSE_PARTIAL, !may_go_on);
 }
 
-static void wake_oldest(struct connection_set *set)
+// ---- turns ----
+
+// The next connection that waits for nothing but the turn, or NULL. Those that are passed over keep their
+// places.
+static struct connection_partial *successor(const struct connection *c)
 {
-    struct connection_partial *p = oldest(set);
-    if (p && budget_is_waiting(&p->waiter)) {
+    list_each(item, &c->set->partials)
+    {
+        struct connection_partial *p = list_entry(item, struct connection_partial, link);
+        if (p != c->partial && p->connection->pauses == PAUSE_PARTIAL) {
+            return p;
+        }
+    }
+    return NULL;
+}
+
+static void give_turn(struct connection_partial *p)
+{
+    list_remove(&p->link);
+    list_add_head(&p->connection->set->partials, &p->link);
+    if (p->spill) {
+        connection_read_partial(p->connection);
+        charge(p->connection);
+    } else if (budget_is_waiting(&p->waiter)) {
         ask_for_room(&p->waiter);
     }
 }
+
+// Without a successor, the connection begins another turn.
+static void end_turn(struct connection *c, struct connection_partial *next)
+{
+    struct connection_partial *p = c->partial;
+    assert(p == first(c->set));
+    p->finished = 0;
+    p->is_overdue = false;
+    if (next) {
+        p->allowed = p->in_memory;
+        list_add_tail(&c->set->partials, list_pop(&c->set->partials));
+        give_turn(next);
+    }
+}
+
+static bool has_turn(const struct connection *c)
+{
+    return c->partial == first(c->set) && !c->partial->spill;
+}
+
+// How much may stay in memory after its turn.
+static uint64_t kept_bytes_max(const struct connection *c)
+{
+    return is_spent_twice(c->set) ? max_u64(c->partial->allowed, KEPT_BYTES_MIN) : UINT64_MAX;
+}
+
+// Returns false if its messages must leave memory first.
+static bool try_to_end_turn(struct connection *c)
+{
+    struct connection_partial *next = successor(c);
+    if (next && c->partial->in_memory > kept_bytes_max(c)) {
+        return false;
+    }
+    end_turn(c, next);
+    return true;
+}
+
+static void spill(struct connection *c)
+{
+    if (connection_write_partial(c, c->partial->in_memory - kept_bytes_max(c))) {
+        budget_leave(&c->partial->waiter);
+        connection_set_pause(c, PAUSE_PARTIAL, true);
+    }
+}
+
+void connection_partial_written(struct connection *c)
+{
+    struct connection_partial *next = successor(c);
+    charge(c);
+    end_turn(c, next);
+    if (!next) {
+        give_turn(c->partial);
+    }
+}
+
+void connection_partial_restored(struct connection *c)
+{
+    assert(has_turn(c));
+    ask_for_room(&c->partial->waiter);
+}
+
+void connection_finish_partial(struct connection *c, uint64_t bytes)
+{
+    c->partial->finished += bytes;
+    if (c->partial->finished >= TURN_BYTES && has_turn(c)) {
+        try_to_end_turn(c);
+    }
+}
+
+// A turn finishes at least as much as it then writes to disk.
+void connection_spill_partial_if_due(struct connection *c)
+{
+    struct connection_partial *p = c->partial;
+    if (p->finished >= max_u64(TURN_BYTES, p->in_memory) && has_turn(c) && !try_to_end_turn(c)) {
+        p->is_overdue = true;
+        spill(c);
+    }
+}
+
+void connection_check_turn(struct connection *c)
+{
+    struct connection *holder = first(c->set)->connection;
+    if (!has_turn(holder)) {
+        return;
+    }
+    if (c == holder && (c->pauses & ~PAUSE_PARTIAL) && !try_to_end_turn(c)) {
+        spill(c);
+    } else if (c->partial->spill && c->pauses == PAUSE_PARTIAL &&
+               !budget_is_spent(c->set->budget, BUDGET_PARTIAL)) {
+        end_turn(holder, successor(holder));  // It does not need the turn, and might never end it.
+    }
+}
+
+// ---- the first and the last message ----
 
 static void begin(struct connection *c)
 {
@@ -53,61 +191,35 @@ static void begin(struct connection *c)
 
 static void end(struct connection *c)
 {
-    const bool was_oldest = c->partial == oldest(c->set);
+    struct connection_set *set = c->set;
+    const bool was_first = c->partial == first(set);
+    connection_drop_partial_spill(c);
+    budget_release(set->budget, BUDGET_PARTIAL, c->partial->in_memory);
     list_remove(&c->partial->link);
     budget_leave(&c->partial->waiter);
     free(c->partial);
     c->partial = NULL;
     connection_set_pause(c, PAUSE_PARTIAL, false);
-    if (was_oldest) {
-        wake_oldest(c->set);
+    if (was_first && first(set)) {
+        struct connection_partial *next = budget_is_spent(set->budget, BUDGET_PARTIAL) ? successor(c) : NULL;
+        give_turn(next ? next : first(set));
     }
 }
 
 void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_grown)
 {
-    budget_set(c->set->budget, BUDGET_PARTIAL, &c->partial_charged, bytes);
-    if (bytes > 0 && !c->partial) {
-        begin(c);
-    } else if (bytes == 0 && c->partial) {
-        end(c);
-    }
-    if (has_grown && c->partial && !budget_is_waiting(&c->partial->waiter)) {
-        ask_for_room(&c->partial->waiter);
-    }
-}
-
-// What it has stays in memory, so the others may pass it only until the share is spent twice.
-static bool may_yield(const struct connection *c)
-{
-    const struct budget_account *all = &c->set->budget->accounts[BUDGET_PARTIAL];
-    return c->partial == oldest(c->set) && all->used / 2 < all->limit;
-}
-
-void connection_finish_partial(struct connection *c, uint64_t bytes)
-{
-    struct connection_partial *p = c->partial;
-    p->finished += bytes;
-    if (p->finished >= TURN_BYTES && may_yield(c)) {
-        p->finished = 0;
-        list_add_tail(&c->set->partials, list_pop(&c->set->partials));
-        wake_oldest(c->set);
-    }
-}
-
-void connection_yield_partial(struct connection *c)
-{
-    struct connection_set *set = c->set;
-    if (!may_yield(c)) {
+    c->partial_charged = bytes;
+    if (bytes == 0) {
+        if (c->partial) {
+            end(c);
+        }
         return;
     }
-    struct list waiting;
-    list_init(&waiting);
-    while (oldest(set) && (oldest(set)->connection->pauses & ~PAUSE_PARTIAL)) {
-        list_add_tail(&waiting, list_pop(&set->partials));
+    if (!c->partial) {
+        begin(c);
     }
-    list_splice(&set->partials, &waiting);
-    if (c->partial != oldest(set)) {
-        wake_oldest(set);
+    charge(c);
+    if (has_grown && !(c->pauses & PAUSE_PARTIAL)) {
+        ask_for_room(&c->partial->waiter);
     }
 }

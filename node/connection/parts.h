@@ -31,8 +31,12 @@ struct connection_piece {
 struct connection_partial {
     struct connection *connection;
     struct list link;
-    uint64_t finished;            // The bytes of the messages that it has finished in this turn.
-    struct budget_waiter waiter;  // It waits during PAUSE_PARTIAL.
+    uint64_t finished;   // The bytes of the messages that it has finished in this turn.
+    bool is_overdue;     // Its turn is over and another waits, but its messages have not left memory.
+    uint64_t in_memory;  // The part of `partial_charged` that the budget counts.
+    uint64_t allowed;    // The part of that which may stay after its turn although the share is spent twice.
+    struct partial_spill *spill;  // Owned. NULL unless its messages are on disk or on their way.
+    struct budget_waiter waiter;  // It waits during PAUSE_PARTIAL, unless it has a spill.
     uint64_t mark;                // The length of the unfinished messages when they last made progress.
 };
 
@@ -102,10 +106,21 @@ uint32_t connection_hangup_wait_ms(const struct connection *c);
 // partial.c
 // Charges the unfinished messages. If they have grown, the connection may be paused.
 void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_grown);
-// If this connection has the oldest unfinished message and cannot go on with it, the next one that can does.
-void connection_yield_partial(struct connection *c);
-// One message is complete while another is not. Without this, overlapping ones would stay the oldest.
+// The rest is only for a connection that has unfinished messages.
+// Takes the turn from a connection that does not use it. It is called every second.
+void connection_check_turn(struct connection *c);
+// One message is complete while another is not. That may end its turn.
 void connection_finish_partial(struct connection *c, uint64_t bytes);
+void connection_spill_partial_if_due(struct connection *c);  // Not while a frame is handled.
+void connection_partial_written(struct connection *c);
+void connection_partial_restored(struct connection *c);  // They were read back, or could not be written.
+
+// partial_spill.c
+// Starts to move the unfinished messages to disk. Returns false if that cannot free `bytes_min` now.
+bool connection_write_partial(struct connection *c, uint64_t bytes_min);
+void connection_read_partial(struct connection *c);  // Once, after connection_partial_written.
+uint64_t connection_partial_on_disk(const struct connection *c);
+void connection_drop_partial_spill(struct connection *c);  // If it has one.
 
 // gate.c
 // For a frame that ends beyond `passed_bytes`. False: it must wait, and the connection will be woken.

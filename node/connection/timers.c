@@ -207,17 +207,16 @@ static void check_partial(struct connection *c)
 {
     const struct connection_set *set = c->set;
     const bool is_alarm = c->session && session_service_alarms(c->session->service) != 0;
-    if (c->partial_charged == 0 || c->state != CONNECTION_OPEN || is_alarm ||
-        !budget_is_spent(set->budget, BUDGET_PARTIAL)) {
+    if (c->partial_charged == 0 || c->state != CONNECTION_OPEN || is_alarm) {
         return;
     }
-    if (is_paused(c)) {
-        connection_yield_partial(c);
+    connection_check_turn(c);
+    if (is_paused(c) || !budget_is_spent(set->budget, BUDGET_PARTIAL)) {
         return;
     }
     const bool is_alone = set->partials.next == set->partials.prev;
     const uint64_t length = connection_partial_length(c);
-    if (length >= c->partial->mark + (is_alone ? 1 : PARTIAL_GROWTH_MIN)) {
+    if (!c->partial->is_overdue && length >= c->partial->mark + (is_alone ? 1 : PARTIAL_GROWTH_MIN)) {
         c->partial->mark = length;
         c->partial_checks = 0;
     } else if (++c->partial_checks >= CONNECTION_STALL_CHECKS) {

@@ -211,11 +211,14 @@ static void on_written(struct job *job)
         move(s, IN_MEMORY);
         list_add_head(&all->in_memory, &s->link);
         retry_later(&all->write_retry, RETRY_FAILED, now_of(all));
+        if (s->source.is_input) {
+            s->source.changed(s->source.ctx);
+        }
     } else if (s->pages_end == page_count(s)) {
         free_memory(s);
         move(s, ON_DISK);
         s->source.changed(s->source.ctx);
-    } else if (s->source.reserve) {
+    } else if (s->source.reserve || s->source.is_input) {
         list_add_tail(&all->urgent, &s->link);
     } else {
         list_add_head(&all->usual, &s->link);
@@ -332,7 +335,10 @@ struct spill *spill_create(struct spills *all, const struct spill_source *source
     if (source->reserve) {
         *source->reserve += s->len;
     }
-    list_add_tail(&all->in_memory, &s->link);
+    if (source->is_input) {
+        move(s, WRITING);
+    }
+    list_add_tail(source->is_input ? &all->urgent : &all->in_memory, &s->link);
     return s;
 }
 
@@ -411,6 +417,11 @@ bool spills_are_wanted(const struct spills *all)
 {
     const struct budget_account *output = &all->config.budget->accounts[BUDGET_OUTPUT];
     return output->used >= output->target;
+}
+
+bool spills_can_write(const struct spills *all)
+{
+    return now_of(all) >= all->write_retry.at_ns;
 }
 
 static uint64_t grace_ends_at(const struct spills *all)

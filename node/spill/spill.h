@@ -34,6 +34,7 @@ void spills_destroy(struct spills *all);  // No spill and no job may be left.
 bool spills_are_wanted(const struct spills *all);
 // Whether the file takes space on a disk that is nearly full.
 bool spills_crowd_disk(const struct spills *all);
+bool spills_can_write(const struct spills *all);  // False for a while after a write has failed.
 void spills_turn(struct spills *all);
 uint64_t spills_next(const struct spills *all);  // When the next turn is due, or UINT64_MAX.
 
@@ -46,6 +47,8 @@ struct spill_source {
     void (*release)(void *owner);
     void *owner;
     uint64_t *reserve;  // May be NULL. Its length counts there until then too, and it is written first.
+    // It is written at once, whatever BUDGET_OUTPUT holds. If that fails, `changed` must release it.
+    bool is_input;
     // It has left memory, or a part has been read back, or it is lost. This may release it.
     void (*changed)(void *ctx);
     void *ctx;

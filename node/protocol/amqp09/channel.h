@@ -203,6 +203,7 @@ void channel_free(struct channel *ch);  // Called by amqp09_turn_begin, of relea
 void channel_frame(struct channel *ch, uint8_t type, struct span payload);
 // Copies what still points into the input, which is about to go.
 void channel_hold(struct channel *ch);
+void channel_list_unfinished(struct channel *ch, struct buf *list);  // See connection_ops.
 bool channel_is_open(const struct channel *ch);
 bool channel_is_idle(const struct channel *ch);  // Open, with no answer pending and no frame waiting.
 struct amqp09 *channel_service(const struct channel *ch);

@@ -109,6 +109,14 @@ void channel_content_drop(struct channel *ch)
     list_remove(&ch->held_link);
 }
 
+static void point_into_held(struct channel *ch, size_t properties_len)
+{
+    struct reader r = reader_of(buf_span(&ch->held));
+    ch->publish.exchange = reader_span(&r, ch->publish.exchange.len);
+    ch->publish.routing_key = reader_span(&r, ch->publish.routing_key.len);
+    ch->properties = reader_span(&r, properties_len);
+}
+
 void channel_hold(struct channel *ch)
 {
     list_remove(&ch->held_link);
@@ -126,14 +134,25 @@ void channel_hold(struct channel *ch)
     if (properties_len > 0) {
         buf_span_bytes(b, ch->properties);
     }
-    struct reader r = reader_of(buf_span(b));
-    m->exchange = reader_span(&r, m->exchange.len);
-    m->routing_key = reader_span(&r, m->routing_key.len);
-    ch->properties = reader_span(&r, properties_len);
+    point_into_held(ch, properties_len);
     ch->is_method_held = true;
     ch->is_held = ch->content == CONTENT_BODY;
     if (properties_len > KEEP_BYTES) {
         unfinished_changed(ch, (int64_t)properties_len);
+    }
+}
+
+void channel_list_unfinished(struct channel *ch, struct buf *list)
+{
+    const size_t got = ch->body.len - ch->body_room;
+    const bool is_in_use = got == ch->body_size || ch->waiting.len > 0;
+    if (got > 0) {
+        const struct unfinished_buffer body = {&ch->body, got, is_in_use};
+        buf_bytes(list, &body, sizeof(body));
+    }
+    if (ch->is_held && ch->properties.len > KEEP_BYTES) {
+        const struct unfinished_buffer held = {&ch->held, ch->properties.len, is_in_use};
+        buf_bytes(list, &held, sizeof(held));
     }
 }
 
@@ -154,7 +173,7 @@ void channel_publish_method(struct channel *ch, const struct amqp_basic_publish 
 
 static void complete(struct channel *ch, struct span body);
 
-// The connection with the oldest unfinished message is never paused, so it needs a limit of its own. That always has
+// The connection whose turn it is (node/connection) is never paused, so it needs a limit of its own. That always has
 // room for a message of the largest size. False: the connection has failed.
 static bool has_room_for_part(struct channel *ch, size_t bytes)
 {
@@ -228,6 +247,9 @@ void channel_publish_body(struct channel *ch, struct span payload)
     }
     if (payload.len == 0) {  // Gathering it would begin a body that the next frame may bring whole.
         return;
+    }
+    if (ch->is_held) {
+        point_into_held(ch, ch->properties.len);  // It may have been on disk.
     }
     if (payload.len == ch->body_size) {
         complete(ch, payload);

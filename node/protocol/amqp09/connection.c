@@ -461,6 +461,14 @@ static void handled(struct connection *conn)
     hold_contents(amqp09_client_of(conn));
 }
 
+static void list_unfinished(struct connection *conn, struct buf *list)
+{
+    list_each(item, &amqp09_client_of(conn)->channel_list)
+    {
+        channel_list_unfinished(list_entry(item, struct channel, link), list);
+    }
+}
+
 static void destroy(struct connection *conn)
 {
     struct amqp09_client *c = amqp09_client_of(conn);
@@ -488,6 +496,7 @@ struct amqp09_client *amqp09_client_create(struct amqp09 *s, const struct connec
                                               .close = amqp09_close_for,
                                               .detached = destroy,
                                               .handled = handled,
+                                              .list_unfinished = list_unfinished,
                                               .run = amqp09_retry_throttled,
                                               .is_awaited = amqp09_holds_messages,
                                               .release = amqp09_release_early,

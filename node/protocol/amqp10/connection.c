@@ -324,6 +324,18 @@ static void handled(struct connection *conn)
     c->steps = 0;
 }
 
+static void list_unfinished(struct connection *conn, struct buf *list)
+{
+    struct amqp10_client *c = amqp10_client_of(conn);
+    list_each(item, &c->partials)
+    {
+        struct amqp10_link *l = list_entry(item, struct amqp10_link, partial_link);
+        const bool has_frames = l->session->parked.len > 0 || c->resumed.len > 0;
+        const struct unfinished_buffer message = {&l->message, l->message.len, has_frames};
+        buf_bytes(list, &message, sizeof(message));
+    }
+}
+
 // ---- output and time ----
 
 static void put_heartbeat(struct connection *conn)
@@ -419,6 +431,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
                                               .close = close_for,
                                               .detached = destroy,
                                               .handled = handled,
+                                              .list_unfinished = list_unfinished,
                                               .room_changed = room_changed,
                                               .taken = taken,
                                               .hung_up = hung_up,

@@ -299,7 +299,6 @@ START_TEST(an_oldest_message_that_hardly_grows_makes_way_for_the_others)
 }
 END_TEST
 
-// Its queue may have no majority for hours.
 START_TEST(connections_whose_messages_overlap_take_turns)
 {
     limit_share(BUDGET_PARTIAL);
@@ -316,6 +315,50 @@ START_TEST(connections_whose_messages_overlap_take_turns)
 }
 END_TEST
 
+// The share is also charged with what arrives from other nodes, and with one read of each waiting client.
+START_TEST(large_frames_without_a_break_take_turns_however_much_others_hold)
+{
+    limit_share(BUDGET_PARTIAL);
+    budget_charge(&budget, BUDGET_PARTIAL, 2 * SHARE);
+    for (struct client *k = a; k <= b; k++) {
+        give_head(k, SHARE + 1);
+        give_bytes(k, k == a ? SHARE : LARGE_FRAME);
+    }
+    ck_assert(!b->is_reading);
+    static const uint8_t END_AND_NEXT[2 * LARGE_FRAME] = {0, 0, SHARE >> 16};
+    connection_input(&a->conn, span_of(END_AND_NEXT, sizeof(END_AND_NEXT)));
+    ck_assert(b->is_reading);
+    budget_release(&budget, BUDGET_PARTIAL, 2 * SHARE);
+}
+END_TEST
+
+START_TEST(the_turn_does_not_go_to_a_connection_that_cannot_use_it)
+{
+    limit_share(BUDGET_PARTIAL);
+    connection_keep_unfinished(&a->conn, SHARE + 1000);
+    connection_keep_unfinished(&b->conn, SHARE);
+    connection_keep_unfinished(&c->conn, 1000);
+    connection_pause(&b->conn, PAUSE_FLOW, true);
+    connection_keep_unfinished(&a->conn, _i == 0 ? 0 : 1000);
+    ck_assert(c->is_reading);
+    connection_pause(&b->conn, PAUSE_FLOW, false);
+    connection_keep_unfinished(&c->conn, 0);
+    ck_assert(b->is_reading);
+}
+END_TEST
+
+START_TEST(a_waiting_connection_that_holds_little_is_always_passed_over)
+{
+    limit_share(BUDGET_PARTIAL);
+    connection_keep_unfinished(&a->conn, 1000);
+    connection_pause(&a->conn, PAUSE_FLOW, true);
+    connection_keep_unfinished(&b->conn, 2 * SHARE);
+    pass_ms(1000);
+    ck_assert(b->is_reading);
+}
+END_TEST
+
+// Its queue may have no majority for hours.
 START_TEST(a_large_frame_that_waits_for_its_queue_does_not_hold_up_the_others)
 {
     limit_share(BUDGET_PARTIAL);
@@ -670,6 +713,9 @@ int main(void)
     tcase_add_test(t, unfinished_messages_wait_while_publishes_have_spent_their_share);
     tcase_add_loop_test(t, an_oldest_message_that_hardly_grows_makes_way_for_the_others, 0, 2);
     tcase_add_loop_test(t, connections_whose_messages_overlap_take_turns, 0, 2);
+    tcase_add_test(t, large_frames_without_a_break_take_turns_however_much_others_hold);
+    tcase_add_loop_test(t, the_turn_does_not_go_to_a_connection_that_cannot_use_it, 0, 2);
+    tcase_add_test(t, a_waiting_connection_that_holds_little_is_always_passed_over);
     tcase_add_test(t, a_large_frame_that_waits_for_its_queue_does_not_hold_up_the_others);
     tcase_add_test(t, large_frames_that_wait_for_their_queues_stay_bounded);
     tcase_add_test(t, a_slow_message_stays_while_it_is_the_only_one);

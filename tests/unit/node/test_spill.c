@@ -19,6 +19,7 @@ struct client {
     size_t pos;
     struct spill *withheld;
     struct span withheld_rest;
+    struct buf unfinished[3];
     int cause;
 };
 
@@ -36,6 +37,18 @@ static uint64_t noise[LARGE / sizeof(uint64_t)];
 static void close_for(struct connection *conn, enum connection_cause cause)
 {
     container_of(conn, struct client, conn)->cause = (int)cause;
+}
+
+// The last one is in use.
+static void list_unfinished(struct connection *conn, struct buf *list)
+{
+    for (int i = 0; i < 3; i++) {
+        struct buf *bytes = &container_of(conn, struct client, conn)->unfinished[i];
+        const struct unfinished_buffer entry = {bytes, bytes->len, i == 2};
+        if (bytes->len > 0) {
+            buf_bytes(list, &entry, sizeof(entry));
+        }
+    }
 }
 
 static void ignore(void *socket)
@@ -96,7 +109,7 @@ static void set_up(void)
     static const struct clock CLOCK = {.mono_ns = mono_ns};
     static const struct connection_io IO = {
         .want_flush = ignore, .set_reading = ignore_flag, .close = ignore_flag};
-    static const struct connection_ops OPS = {.close = close_for};
+    static const struct connection_ops OPS = {.close = close_for, .list_unfinished = list_unfinished};
     static struct exec exec = {submit};
     rng_seed(&rng, 1);
     for (size_t i = 0; i < LARGE / sizeof(uint64_t); i++) {
@@ -126,7 +139,11 @@ static void tear_down(void)
         connection_release_withheld(&k->conn, &k->withheld);
         connection_deinit(&k->conn);
         buf_deinit(&k->expected);
+        for (int i = 0; i < 3; i++) {
+            buf_deinit(&k->unfinished[i]);
+        }
     }
+    ck_assert_uint_eq(budget.accounts[BUDGET_PARTIAL].used, 0);
     pass_ms(100);
     ck_assert_uint_eq(used(), 0);
     for (int i = 0; i < BUDGET_SIZE_CLASSES; i++) {
@@ -371,6 +388,75 @@ START_TEST(a_connection_may_end_during_any_job)
 }
 END_TEST
 
+// ---- unfinished messages ----
+
+enum { UNFINISHED = LARGE / 2 + 1, IN_USE = 1000 };
+
+static void check_after_a_second(struct client *k)
+{
+    now_ns += NS_PER_S;
+    connection_tick(&k->conn);
+}
+
+// `a` has the turn but waits for a queue, so its messages start to make way for `b`.
+static void begin_to_spill_input(void)
+{
+    budget.accounts[BUDGET_PARTIAL].limit = SHARE;
+    for (int i = 0; i < 3; i++) {
+        buf_bytes(&a->unfinished[i], noise + i, i == 2 ? IN_USE : UNFINISHED);
+    }
+    connection_keep_unfinished(&a->conn, 2 * UNFINISHED + IN_USE);
+    connection_keep_unfinished(&b->conn, 1);
+    connection_pause(&a->conn, PAUSE_FLOW, true);
+    check_after_a_second(a);
+    connection_pause(&a->conn, PAUSE_FLOW, false);
+    ck_assert(!a->conn.is_reading && !b->conn.is_reading);
+    ck_assert(!a->unfinished[0].ptr && a->unfinished[2].ptr);
+}
+
+// In the second run the write fails.
+START_TEST(unfinished_messages_come_back_unless_they_were_dropped)
+{
+    is_disk_short = _i == 1;
+    begin_to_spill_input();
+    buf_deinit(&a->unfinished[0]);
+    connection_keep_unfinished(&a->conn, UNFINISHED + IN_USE);
+    pass_ms(100);
+    ck_assert_int_eq(b->conn.is_reading, !is_disk_short);
+    ck_assert_int_eq(a->conn.is_reading, is_disk_short);
+    check_after_a_second(a);  // `b` sends nothing more.
+    pass_ms(100);
+    ck_assert(a->conn.is_reading);
+    ck_assert_ptr_null(a->unfinished[0].ptr);
+    ck_assert_mem_eq(a->unfinished[1].ptr, noise + 1, UNFINISHED);
+    ck_assert_uint_eq(budget.accounts[BUDGET_PARTIAL].used, UNFINISHED + IN_USE + 1);
+}
+END_TEST
+
+START_TEST(a_damaged_unfinished_message_is_not_completed)
+{
+    sim_disk_set_read_flips(disk, &rng, 1);
+    begin_to_spill_input();
+    connection_detach(&b->conn);
+    pass_ms(100);
+    ck_assert_int_eq(a->cause, CAUSE_DAMAGED);
+    ck_assert_ptr_null(a->unfinished[0].ptr);
+}
+END_TEST
+
+START_TEST(a_connection_may_end_wherever_its_unfinished_messages_are)
+{
+    begin_to_spill_input();
+    pass_ms((uint64_t)_i);
+    if (_i > 5) {
+        check_after_a_second(a);
+    }
+    turn(0);
+    connection_detach(&a->conn);
+    ck_assert(b->conn.is_reading);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("spill");
@@ -385,5 +471,8 @@ int main(void)
     tcase_add_loop_test(t, a_connection_may_end_during_any_job, 0, 4);
     tcase_add_loop_test(t, the_file_shrinks_to_what_still_waits, 0, 2);
     tcase_add_loop_test(t, a_client_that_reads_nothing_keeps_no_disk_space_that_is_needed, 0, 3);
+    tcase_add_loop_test(t, unfinished_messages_come_back_unless_they_were_dropped, 0, 2);
+    tcase_add_test(t, a_damaged_unfinished_message_is_not_completed);
+    tcase_add_loop_test(t, a_connection_may_end_wherever_its_unfinished_messages_are, 0, 7);
     return suite_run("spill", t);
 }
