@@ -66,7 +66,7 @@ struct mqtt_owed {
     uint64_t filter_hash;
     uint64_t until;        // The index of the metadata store after which messages are left out.
     uint32_t rounds;       // Of the scan, or 0 for one message.
-    uint64_t fingerprint;  // Of that message, or the scan's count for packet ids.
+    uint64_t fingerprint;  // Of that message. It is even for one of a shared subscription.
     struct span topic;     // Its topic, or the one after which the scan goes on.
     struct span record;    // Of that message, or the head of a large one. If it is empty, it is looked up.
 };

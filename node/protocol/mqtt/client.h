@@ -525,18 +525,15 @@ struct mqtt_origin {
     uint64_t number;
     uint64_t fingerprint;  // Recognizes the message when it is delivered again. 0 if nothing will.
     bool is_redelivered;
-    bool is_unique;      // No other message has its fingerprint.
-    bool may_be_repeat;  // A retained message that an earlier connection may have sent at QoS 1.
-    uint16_t id;         // The packet id that every connection gives it at QoS 1, or 0.
+    bool is_unique;  // No other message has its fingerprint.
+    uint16_t id;     // The packet id that every connection gives it at QoS 1, or 0.
 };
-// These give such an id, from a position in the session's queue or from the count of a scan.
-uint16_t mqtt_queued_id(uint64_t position);
-uint16_t mqtt_retained_id(uint64_t count);
+uint16_t mqtt_queued_id(const struct mqtt_source *source, uint64_t position);  // Gives such an id.
 void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how);
 // Sends a PUBLISH at QoS 1 or 2 as soon as it may, and gives it its packet id.
 void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const struct mqtt_origin *origin);
 void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p);  // PUBACK, PUBREC or PUBCOMP.
-// Keeps a message at QoS 0 in its queue's order. Returns false if no earlier one of that queue is unsent.
+// Keeps a message at QoS 0 in the order of its queue or scan. Returns false if no earlier one is unsent.
 bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
                             const struct mqtt_source *source);
 // The QoS at which an earlier connection has sent the message, or 0. `is_received` says that PUBREC has come.

@@ -357,7 +357,7 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
     if (is_readable) {
         origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
         origin.is_unique = m.id.connection != 0;
-        origin.id = c->is_lasting && source->way == MQTT_BY_QUEUE_1 ? mqtt_queued_id(stored->position) : 0;
+        origin.id = mqtt_queued_id(source, stored->position);
         w = wish_for(source, stored, &m);
         is_dropped = !follow_earlier_flight(c, &origin, &w) || (origin.is_redelivered && qos_of(&m, &w) == 0);
     }

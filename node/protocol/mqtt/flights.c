@@ -13,8 +13,9 @@
 // A flight that a connection has inherited from an earlier one has no source, so step 3 cannot be proven for
 // it. Its fingerprint is therefore kept after PUBCOMP.
 //
-// At QoS 1 nothing waits for a write. The id follows from the message's place in its queue or its scan, so
-// the next connection finds it again. Only if that id is in use does it get another, by step 1.
+// At QoS 1 the id follows from the message's position in its queue, so nothing waits for a write, and the
+// next connection finds it again. A message that has no position, or whose id is in use, takes step 1. One of
+// a shared subscription never does, since it leaves the session with the connection (MQTT 5.0 §4.8.2).
 #include "node/base/moves.h"
 #include "node/protocol/mqtt/outbox.h"
 #include "node/spill/spill.h"
@@ -24,12 +25,12 @@ enum {
 };  // So many inherited flights are kept beyond the largest window. The oldest go first.
 
 // A lasting session counts its other ids below these two ranges. Each is as long as its first id says.
-enum { FIRST_RETAINED_ID = 1 << 14, FIRST_QUEUED_ID = 1 << 15 };
+enum { FIRST_SHARED_ID = 1 << 14, FIRST_QUEUED_ID = 1 << 15 };
 
 // Those that are stored have the values of mqtt_record.h.
 enum state {
     SENT,      // Or in mqtt_client.unsent.
-    RECEIVED,  // PUBREC has come.
+    RECEIVED,  // PUBREC has come, or a PUBACK that has to be stored.
     SETTLED,   // The queue has its acknowledgement.
     SYNCING,   // The source is waiting for the proof of that.
     RELEASED,  // PUBREL is sent.
@@ -56,12 +57,14 @@ struct mqtt_flight {
     uint64_t change;        // The next step waits until mqtt_client.saved has reached this.
     struct buf packet;      // While it is unsent.
     struct spill *payload;  // If that is large, the packet lacks it. Otherwise NULL.
-    // Packets at QoS 0 that came after it from its queue, while it is unsent. The spill has the first ones.
+    // Packets at QoS 0 that came after it from its queue or scan, while it is unsent. The spill has the first
+    // ones.
     struct spill *later_spill;
     struct buf later;
     uint16_t id;
     uint8_t qos, state;
     bool is_inherited;
+    bool is_stored;   // It takes step 1.
     bool is_counted;  // In mqtt_client.sent_count.
 };
 
@@ -138,21 +141,23 @@ void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how)
 
 // ---- sending ----
 
-uint16_t mqtt_queued_id(uint64_t position)
+uint16_t mqtt_queued_id(const struct mqtt_source *source, uint64_t position)
 {
-    return position != 0 ? (uint16_t)(FIRST_QUEUED_ID + position % FIRST_QUEUED_ID) : 0;
-}
-
-uint16_t mqtt_retained_id(uint64_t count)
-{
-    return (uint16_t)(FIRST_RETAINED_ID + count % FIRST_RETAINED_ID);
+    if (position == 0 || !source->client->is_lasting) {
+        return 0;
+    }
+    if (source->way == MQTT_BY_SHARED_QUEUE) {
+        position += hash_bytes(source->consumer.queue_name);
+        return (uint16_t)(FIRST_SHARED_ID + position % FIRST_SHARED_ID);
+    }
+    return (uint16_t)(FIRST_QUEUED_ID + position % FIRST_QUEUED_ID);
 }
 
 // A stale flight may be that of an equal message which has been acknowledged since.
 static bool is_of_equal_message(const struct mqtt_client *c, const struct mqtt_flight *f,
                                 const struct mqtt_origin *origin)
 {
-    return c->has_stale_flights && !origin->is_unique && origin->id != 0 && f->id >= FIRST_QUEUED_ID &&
+    return c->has_stale_flights && !origin->is_unique && origin->id != 0 && f->id >= FIRST_SHARED_ID &&
            f->id != origin->id;
 }
 
@@ -197,12 +202,26 @@ static void note_sent(struct mqtt_client *c, struct mqtt_flight *f)
 
 static uint16_t next_free_id(struct mqtt_client *c)
 {
-    const bool spares_ranges = c->is_lasting && map_count(&c->flights_by_id) < FIRST_RETAINED_ID / 2;
-    const uint16_t id_max = spares_ranges ? FIRST_RETAINED_ID - 1 : UINT16_MAX;
+    const bool spares_ranges = c->is_lasting && map_count(&c->flights_by_id) < FIRST_SHARED_ID / 2;
+    const uint16_t id_max = spares_ranges ? FIRST_SHARED_ID - 1 : UINT16_MAX;
     do {
         c->last_id = c->last_id < id_max ? (uint16_t)(c->last_id + 1) : 1;
     } while (map_get(&c->flights_by_id, c->last_id));
     return c->last_id;
+}
+
+// For a message at QoS 1. `holder` is the flight that has its id, or NULL.
+static bool needs_stored_id(const struct mqtt_client *c, const struct mqtt_origin *origin,
+                            const struct mqtt_flight *holder)
+{
+    if (origin->source && origin->source->way == MQTT_BY_SHARED_QUEUE) {
+        return false;
+    }
+    if (origin->id == 0) {  // At a lower level, no message has a position.
+        return c->is_lasting && mqtt_routes_one_way(c->service);
+    }
+    // What an election repeats needs no write, since the client knows it by the first id too.
+    return holder && !(origin->is_redelivered && holder->origin.fingerprint == origin->fingerprint);
 }
 
 static struct mqtt_flight *flight_create(struct mqtt_client *c, uint8_t qos, const struct mqtt_origin *origin)
@@ -214,15 +233,13 @@ static struct mqtt_flight *flight_create(struct mqtt_client *c, uint8_t qos, con
         flight_free(c, holder);  // Its message would have come first, so it has been acknowledged.
         holder = NULL;
     }
-    // What an election repeats needs no write, since the client knows it by the first id too.
-    const bool is_displaced =
-        holder && !(origin->is_redelivered && holder->origin.fingerprint == origin->fingerprint);
     struct mqtt_flight *f = mem_zalloc(sizeof(*f));
     f->id = id != 0 && !holder ? id : next_free_id(c);
     map_put(&c->flights_by_id, f->id, f);
     list_add_tail(&c->flights_by_age, &f->age_link);
     f->qos = qos;
-    f->change = qos == 2 || is_displaced ? mqtt_session_changed(c) : 0;
+    f->is_stored = qos == 2 || needs_stored_id(c, origin, holder);
+    f->change = f->is_stored ? mqtt_session_changed(c) : 0;
     return f;
 }
 
@@ -234,7 +251,7 @@ void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const stru
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "all packet ids are in use");
         return;
     }
-    const bool is_redelivered = origin->is_redelivered || f || (origin->may_be_repeat && p->qos == 1);
+    const bool is_redelivered = origin->is_redelivered || f;
     if (f) {
         list_remove(&f->link);
         f->is_inherited = false;
@@ -318,6 +335,10 @@ static void advance_releases(struct mqtt_client *c)
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->state == RECEIVED && f->change > c->saved) {
             c->has_releases = true;
+        } else if (f->state == RECEIVED && f->qos == 1) {
+            mqtt_settle(&f->origin, QUEUE_ACK);
+            flight_free(c, f);
+            mqtt_window_note_acknowledged(c);
         } else if (f->state == RECEIVED) {
             mqtt_settle(&f->origin, QUEUE_ACK);
             move(f, SETTLED);
@@ -341,6 +362,12 @@ static void advance_releases(struct mqtt_client *c)
     }
 }
 
+// If the record kept its id beyond the queue's acknowledgement, an equal message could be resent with that.
+static bool must_store_puback(const struct mqtt_flight *f)
+{
+    return f->qos == 1 && f->is_stored && !f->origin.is_unique && f->origin.source;
+}
+
 void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
 {
     struct mqtt_flight *f = map_get(&c->flights_by_id, p->id);
@@ -350,7 +377,7 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
         send_pubrel(c, p->id, f ? MQTT_SUCCESS : MQTT_ID_NOT_FOUND);
     } else if (!f || f->state != (p->type == MQTT_PUBCOMP ? RELEASED : SENT)) {
         return;
-    } else if (p->type == MQTT_PUBREC && !is_refusal) {
+    } else if (!is_refusal && (p->type == MQTT_PUBREC || must_store_puback(f))) {
         move(f, RECEIVED);
         f->change = mqtt_session_changed(c);
         c->has_releases = true;
@@ -382,7 +409,8 @@ bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
                             const struct mqtt_source *source)
 {
     assert(p->qos == 0);
-    for (struct list *item = c->unsent.prev; source && item != &c->unsent; item = item->prev) {
+    const bool may_be_direct = !source && !c->is_lasting;
+    for (struct list *item = c->unsent.prev; !may_be_direct && item != &c->unsent; item = item->prev) {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->origin.source == source) {
             const size_t before = f->later.len;
@@ -434,6 +462,9 @@ void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source 
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->origin.source == source) {
+            if (f->qos == 1 && f->state == RECEIVED) {
+                mqtt_settle(&f->origin, QUEUE_ACK);
+            }
             f->origin.source = NULL;
             if (f->state == SETTLED || f->state == SYNCING) {
                 move(f, RECEIVED);
@@ -461,6 +492,9 @@ void mqtt_flights_put(const struct mqtt_client *c, struct buf *to)
     list_each(item, &c->flights_by_age)
     {
         const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, age_link);
+        if (f->qos == 1 && f->state == RECEIVED) {
+            continue;
+        }
         buf_u16(to, f->id);
         buf_u8(to, f->qos);
         buf_u8(to, f->state == SENT || f->state == COMPLETE ? f->state : RECEIVED);
@@ -488,13 +522,14 @@ void mqtt_flights_load(struct mqtt_client *c, struct span stored)
         f->state = reader_u8(&r);
         f->origin.fingerprint = reader_u64(&r);
         f->is_inherited = true;
+        f->is_stored = f->id < FIRST_SHARED_ID && mqtt_routes_one_way(c->service);
         c->inherited_count++;
         map_put(&c->inherited, f->origin.fingerprint, c);
         list_add_tail(&c->flights, &f->link);
         list_add_tail(&c->flights_by_age, &f->age_link);
         if (f->id != 0) {
             map_put(&c->flights_by_id, f->id, f);
-            c->last_id = f->id < FIRST_RETAINED_ID ? f->id : c->last_id;
+            c->last_id = f->id < FIRST_SHARED_ID ? f->id : c->last_id;
         }
     }
     drop_oldest(c, COMPLETE);

@@ -14,8 +14,13 @@
 // A node whose metadata stands still answers a flush, but goes on routing as before. So it stays late, and
 // each of its messages in another queue waits for a flush, until one shows that it has the change. Direct
 // messages tell that themselves.
+//
+// A publisher can also leave such a node, and its next message takes the new way. So the messages of other
+// nodes wait for a flush too, but one is enough for all that their queue has.
 #include "node/protocol/mqtt/outbox.h"
 #include "node/queue/queue_slow.h"
+
+enum { POSITION_MS = 1000 };  // Without an answer, only the one message has been checked.
 
 #define QUEUE_WAYS (MQTT_WAY(MQTT_BY_QUEUE_0) | MQTT_WAY(MQTT_BY_QUEUE_1))
 
@@ -106,19 +111,55 @@ void mqtt_late_note_request(struct mqtt_outbox *o)
     watch(o, true);
 }
 
+// One that is silent passes nothing on, and gets its backlogs as soon as it is heard.
+static bool has_running_node(const struct mqtt_outbox *o)
+{
+    uint64_t node;
+    for (uint32_t pos = 0; map_next(&o->late_nodes, &pos, &node, NULL);) {
+        if (queue_node_is_heard(o->client->service->shared->queues, (uint32_t)node)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void on_position(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    struct mqtt_outbox *o = ctx;
+    o->is_asking = false;
+    if (mqtt_outbox_answered(o) && rc == RC_OK) {
+        o->checked[o->asked_way] = info->position;
+    }
+}
+
+// The outbox asks one question at a time, so the backlogs are counted after the answer.
+static void check_queue(struct mqtt_outbox *o, enum mqtt_way way)
+{
+    o->checked_ways |= MQTT_WAY(way);
+    add_backlogs(o);
+    if (!o->is_asking) {
+        o->asked_way = way;
+        o->is_asking = subscription_ask_counts(&o->client->own[way]->consumer, POSITION_MS, on_position, o);
+    }
+}
+
 // A node can reach the queue's leader before it reaches this one.
-void mqtt_late_note_message(struct mqtt_outbox *o, enum mqtt_way way, uint32_t origin_node)
+void mqtt_late_note_message(struct mqtt_outbox *o, enum mqtt_way way, const struct queue_message *m)
 {
     mqtt_late_watch(o);
     if (o->checked_ways & MQTT_WAY(way)) {
         o->checked_ways &= ~MQTT_WAY(way);
         return;
     }
-    if (o->entries_count == 0 && (o->late_ways & ~MQTT_WAY(way)) && map_get(&o->late_nodes, origin_node) &&
-        mqtt_node_is_awaited(o->client->service, origin_node, true)) {
+    if (o->entries_count > 0 || !(o->late_ways & ~MQTT_WAY(way))) {
+        return;
+    }
+    if (map_get(&o->late_nodes, m->origin_node) &&
+        mqtt_node_is_awaited(o->client->service, m->origin_node, true)) {
         o->awaits_silent = true;
-        o->checked_ways |= MQTT_WAY(way);
-        add_backlogs(o);
+        check_queue(o, way);
+    } else if (!(o->late_ways & MQTT_WAY(way)) && m->position > o->checked[way] && has_running_node(o)) {
+        check_queue(o, way);
     }
 }
 

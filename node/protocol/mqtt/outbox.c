@@ -158,7 +158,7 @@ bool mqtt_outbox_holds_queued(struct mqtt_source *source, const struct queue_mes
 {
     struct mqtt_client *c = source->client;
     assert(source->way != MQTT_BY_SHARED_QUEUE);
-    mqtt_late_note_message(c->outbox, source->way, m->origin_node);
+    mqtt_late_note_message(c->outbox, source->way, m);
     mqtt_backlog_note_position(c->outbox, source->way, m->position);
     if ((mqtt_outbox_open_ways(c) & MQTT_WAY(source->way)) &&
         !mqtt_late_must_follow(c->outbox, source->way, m)) {
@@ -281,7 +281,7 @@ void mqtt_outbox_turn(struct mqtt_client *c)
         return;
     }
     o->holds_direct = o->has_dropped = false;
-    o->repeats_before = 0;
+    o->lacks_flights = false;
     o->missed_ways = o->late_ways;
     o->has_sent_late &= o->late_ways != 0;
     if (!list_is_empty(&o->unacknowledged) || o->late_ways != 0) {

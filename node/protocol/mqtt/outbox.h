@@ -63,11 +63,13 @@ struct mqtt_outbox {
     bool has_sent_late;     // Meanwhile, a queued message of a late node has not waited for a flush of it.
     bool awaits_silent;     // For the next flush.
     unsigned checked_ways;  // A flush has begun since their early message came.
+    uint64_t
+        checked[MQTT_SESSION_QUEUES];  // Positions that they had before the other ways were last counted.
 
     // resend.c
     struct list unacknowledged;  // Retained messages that this connection has sent.
     size_t kept_bytes;           // Of those, and of the entries like them.
-    uint64_t repeats_before;     // Unless it is 0, scans from before this index may have been sent already.
+    bool lacks_flights;          // The entries are from a record with MQTT_LACKS_FLIGHTS.
     bool is_pinning;             // The write for the first entry is under way.
 
     // retained_send.c
@@ -115,7 +117,7 @@ void mqtt_resend_add_unstored(struct mqtt_client *c);  // After loading a record
 bool mqtt_resend_note_delivery(struct mqtt_outbox *o, const struct mqtt_origin *origin);
 void mqtt_resend_note_empty_queue(struct mqtt_outbox *o);
 // Sends a retained message, and keeps it until mqtt_resend_settle. A large one becomes the first entry.
-void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, uint16_t count, struct span record,
+void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, struct span record,
                       const struct mqtt_message *m);
 void mqtt_resend_settle(struct mqtt_client *c, uint64_t fingerprint);
 void mqtt_resend_forget(struct mqtt_subscription *sub);
@@ -152,7 +154,7 @@ void mqtt_late_note_flush(struct mqtt_outbox *o, unsigned changed_ways);
 // These three add backlogs if such a node is back. One of them precedes every live message and every request.
 void mqtt_late_watch(struct mqtt_outbox *o);
 void mqtt_late_note_request(struct mqtt_outbox *o);
-void mqtt_late_note_message(struct mqtt_outbox *o, enum mqtt_way way, uint32_t origin_node);
+void mqtt_late_note_message(struct mqtt_outbox *o, enum mqtt_way way, const struct queue_message *m);
 // It is the message's turn. Returns true if the other queue now has to go first.
 bool mqtt_late_must_follow(struct mqtt_outbox *o, enum mqtt_way way, const struct queue_message *m);
 // Whether a direct message from that node has no certain place in the order. `has_queue` is as above.

@@ -45,6 +45,8 @@ void mqtt_peers_init(struct mqtt_service *s)
     map_init_u64(&p->rounds);
     map_init_u64(&p->indexes);
     map_init_u64(&p->greeted);
+    map_init_u64(&p->probed);
+    map_init_u64(&p->answering);
     list_init(&p->by_age);
     list_init(&p->held);
     p->announce_at_ns = UINT64_MAX;
@@ -85,6 +87,12 @@ static struct broadcast broadcast_of(struct mqtt_service *s, Cluster__CourierKin
     return b;
 }
 
+static bool is_silent(const struct mqtt_service *s, uint32_t node)
+{
+    return queue_node_suspected_ns(s->shared->queues, node) >= MQTT_ROUND_TIMEOUT_MS * NS_PER_MS ||
+           (map_get(&s->peers.probed, node) && !map_get(&s->peers.answering, node));
+}
+
 static void send_to_node(void *ctx, const struct broker_node *n)
 {
     struct broadcast *b = ctx;
@@ -92,8 +100,7 @@ static void send_to_node(void *ctx, const struct broker_node *n)
     if (queue_node_is_down(queues, n->node_id)) {
         b->has_down_nodes = true;
         b->has_left_out |= !mqtt_node_has_ended(b->service, n->node_id);
-    } else if (b->skips_silent &&
-               queue_node_suspected_ns(queues, n->node_id) >= MQTT_ROUND_TIMEOUT_MS * NS_PER_MS) {
+    } else if (b->skips_silent && is_silent(b->service, n->node_id)) {
         Cluster__CourierHead unanswered = b->head;
         unanswered.token = 0;
         send_to(b->service, n->node_id, 0, &unanswered, b->payload);
@@ -184,9 +191,28 @@ void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,
     announce(s, round, done);
 }
 
+// A node whose disk has stopped still answers rounds, and one with a stopped worker does not. A flush of
+// nothing tells them apart.
+static void probe_if_stalled(struct mqtt_service *s, uint32_t node)
+{
+    struct mqtt_peers *p = &s->peers;
+    if (!queue_node_is_stalled(s->shared->queues, node)) {
+        if (map_count(&p->probed) > 0 && map_remove(&p->probed, node)) {
+            map_remove(&p->answering, node);
+        }
+    } else if (node != s->shared->cluster.node_id && !map_get(&p->probed, node) && mqtt_routes_one_way(s)) {
+        struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FLUSH);
+        b.head.token = ++p->tokens;
+        if (send_to(s, node, 0, &b.head, span_str(""))) {
+            map_put(&p->probed, node, s);
+        }
+    }
+}
+
 static void greet_node(void *ctx, const struct broker_node *n)
 {
     struct mqtt_service *s = ctx;
+    probe_if_stalled(s, n->node_id);
     if (queue_node_is_down(s->shared->queues, n->node_id)) {
         map_remove(&s->peers.greeted, n->node_id);
     } else if (n->node_id != s->shared->cluster.node_id && !map_get(&s->peers.greeted, n->node_id)) {
@@ -618,6 +644,9 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
         }
         mqtt_direct_receive(s, node, payload);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_ANSWER) {
+        if (map_get(&s->peers.probed, node)) {
+            map_put(&s->peers.answering, node, s);
+        }
         struct mqtt_round *round = map_get(&s->peers.rounds, head->token);
         if (round) {
             round_note_answer(s, round, node, head->index);

@@ -3,7 +3,7 @@
 //
 // A round is a packet that visits every worker of every live node. The last worker of each node answers. A
 // node that does not answer in time is passed over, except by a flush. So is one that has been silent for
-// that time already.
+// that time already, or that is stalled and has not answered since.
 #pragma once
 #include "node/protocol/mqtt/filters.h"
 #include "node/session/relay.h"
@@ -48,12 +48,13 @@ struct mqtt_peers {
     struct list held;       // Packets that cannot go on to the next worker yet.
     uint64_t unheard;  // A hash of the nodes that were silent or down when the rounds were last looked at.
     uint64_t tokens;
-    uint64_t claimed_at;         // The greatest mqtt_request.claimed_at that this worker has seen.
-    uint64_t announce_at_ns;     // UINT64_MAX while this worker has no interests.
-    struct map greeted;          // The ids of the live nodes that have been asked for their interests.
-    struct mqtt_round welcome;   // The announcement that answers such a greeting.
-    uint32_t welcomed_node;      // The node whose claims wait for it, or 0 if there are several.
-    bool has_announced_filters;  // Its last announcement had some.
+    uint64_t claimed_at;           // The greatest mqtt_request.claimed_at that this worker has seen.
+    uint64_t announce_at_ns;       // UINT64_MAX while this worker has no interests.
+    struct map greeted;            // The ids of the live nodes that have been asked for their interests.
+    struct map probed, answering;  // The ids of the stalled nodes, and of those that have answered since.
+    struct mqtt_round welcome;     // The announcement that answers such a greeting.
+    uint32_t welcomed_node;        // The node whose claims wait for it, or 0 if there are several.
+    bool has_announced_filters;    // Its last announcement had some.
 };
 
 void mqtt_peers_init(struct mqtt_service *s);

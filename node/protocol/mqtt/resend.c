@@ -10,7 +10,6 @@
 
 // No message has this fingerprint. Its entry stands for all that the queue marks as redelivered.
 enum { ALL_REDELIVERED = 2 };
-enum { COUNT_SHIFT = 48 };  // The fingerprint of a retained message has the count of its scan there.
 
 enum state {
     KEPT,      // `owed` has the message or its pin, or the queue has the message.
@@ -80,7 +79,7 @@ void mqtt_resend_add_unstored(struct mqtt_client *c)
 {
     struct mqtt_outbox *o = mqtt_outbox_of(c);
     c->has_stale_flights = true;
-    o->repeats_before = metastore_seen(c->service->metastore, c->service->shared->cluster.worker);
+    o->lacks_flights = true;
     if (o->missed_ways == 0) {
         mqtt_resend_add(c, ALL_REDELIVERED, NULL, NULL);
     }
@@ -133,23 +132,19 @@ static void send_and_keep(struct mqtt_outbox *o, const struct mqtt_owed *owed, s
                           const struct mqtt_message *m)
 {
     list_add_tail(&o->unacknowledged, &resend_create(o, owed, NULL)->entry.link);
-    const bool is_earlier = owed->until < o->repeats_before || owed->until == UINT64_MAX;
-    const struct mqtt_origin origin = {.owed_to = o->client,
-                                       .fingerprint = owed->fingerprint,
-                                       .is_unique = true,
-                                       .may_be_repeat = o->repeats_before != 0 && is_earlier,
-                                       .id = mqtt_retained_id(owed->fingerprint >> COUNT_SHIFT)};
+    const struct mqtt_origin origin = {
+        .owed_to = o->client, .fingerprint = owed->fingerprint, .is_unique = true};
     mqtt_deliver_retained(o->client, sub, m, &origin);
 }
 
-void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, uint16_t count, struct span record,
+void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, struct span record,
                       const struct mqtt_message *m)
 {
     struct mqtt_client *c = sub->client;
-    const uint64_t unique = hash_u64(c->nonce + ++c->service->retained.deliveries) >> (64 - COUNT_SHIFT);
+    const uint64_t unique = hash_u64(c->nonce + ++c->service->retained.deliveries);
     const struct mqtt_owed owed = {.filter_hash = hash_bytes(sub->terms.filter),
                                    .until = until,
-                                   .fingerprint = (uint64_t)count << COUNT_SHIFT | unique | 1,
+                                   .fingerprint = unique | 1,
                                    .topic = m->topic,
                                    .record = record.len <= MQTT_OWED_BYTES_MAX ? record : span_str("")};
     if (owed.record.len > 0) {

@@ -39,7 +39,6 @@ struct scan {
     struct list sibling;
     struct mqtt_subscription *sub;
     uint32_t rounds;  // How often it has yet to bring its messages.
-    uint16_t count;   // Of its messages, for their packet ids. Scans begin at different values.
     bool is_new;
     uint64_t until;  // The index at which the subscription begins.
     struct buf after;
@@ -113,7 +112,6 @@ static struct scan *scan_add(struct mqtt_subscription *sub, uint32_t rounds, uin
     } else {
         scan = mem_zalloc(sizeof(*scan));
         scan->sub = sub;
-        scan->count = (uint16_t)hash_u64(hash_bytes(sub->terms.filter) + until);
         list_add_tail(earlier, &scan->sibling);
     }
     scan->rounds += min_u32(rounds, UINT32_MAX - scan->rounds);
@@ -267,7 +265,7 @@ static bool send_page(struct mqtt_outbox *o, struct scan *scan)
             note_publisher(sub->scans, m.id);
         }
         if (is_stored(sub) && m.qos > 0) {
-            mqtt_resend_keep(sub, until, scan->count++, item.record, &m);
+            mqtt_resend_keep(sub, until, item.record, &m);
         } else {
             mqtt_deliver_retained(o->client, sub, &m, &(struct mqtt_origin){0});
         }
@@ -366,7 +364,7 @@ void mqtt_scan_put(const struct mqtt_outbox *o, const struct mqtt_entry *e, stru
         mqtt_owed_put(to, &(struct mqtt_owed){.filter_hash = hash_bytes(scan->sub->terms.filter),
                                               .until = scan->until,
                                               .rounds = scan->rounds,
-                                              .fingerprint = scan->count,
+
                                               .topic = buf_span(&scan->after)});
     }
 }
@@ -375,7 +373,6 @@ void mqtt_scan_load(struct mqtt_subscription *sub, const struct mqtt_owed *store
 {
     struct scan *scan = scan_add(sub, stored->rounds, stored->until);
     if (scan->after.len == 0) {
-        scan->count = (uint16_t)stored->fingerprint;
         buf_span_bytes(&scan->after, stored->topic);
     }
 }

@@ -160,7 +160,7 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
         mqtt_outbox_put(c, &outbox);
         record.outbox = buf_span(&outbox);
         record.flags = c->leftover_ways | (c->has_one_way ? MQTT_HAS_ONE_WAY : 0);
-        if (c->outbox && c->outbox->repeats_before != 0) {
+        if (c->outbox && c->outbox->lacks_flights) {
             record.flags |= MQTT_LACKS_FLIGHTS;
         }
     }

@@ -365,9 +365,19 @@ static void begin(struct mqtt_client *c)
 
 // ---- the claim ----
 
+static bool is_behind(const struct mqtt_client *c)
+{
+    const struct mqtt_service *s = c->service;
+    return metastore_seen(s->metastore, s->shared->cluster.worker) < c->request->round.index;
+}
+
 static void after_gate(struct mqtt_client *c)
 {
     c->request->has_majority = c->rc == RC_OK;
+    if (c->rc != RC_OK && is_behind(c) && mqtt_sees_majority(c->service)) {
+        mqtt_close(c, MQTT_UNAVAILABLE, "this node cannot catch up with the metadata of the others");
+        return;
+    }
     begin(c);
 }
 
@@ -377,9 +387,7 @@ static void after_gate(struct mqtt_client *c)
 // former way now would overtake those.
 static void after_claim(struct mqtt_client *c)
 {
-    const struct mqtt_service *s = c->service;
-    const bool is_behind = metastore_seen(s->metastore, s->shared->cluster.worker) < c->request->round.index;
-    if (is_behind || needs_record(c) ||
+    if (is_behind(c) || needs_record(c) ||
         mqtt_store_find(c->service, c->session.vhost_name, MQTT_SESSIONS, &c->key)) {
         mqtt_barrier_then(c, after_gate);
     } else {

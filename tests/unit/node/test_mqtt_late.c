@@ -332,6 +332,110 @@ START_TEST(a_message_whose_packet_id_is_in_use_gets_another_and_keeps_it)
 }
 END_TEST
 
+// Every message that `earlier` has left must come again with its packet id.
+static void expect_same_ids(const struct peer *earlier, const struct peer *again, unsigned count)
+{
+    size_t pos = 0, again_pos = 0;
+    for (unsigned i = 0; i < count; i++) {
+        const struct mqtt_publish first = mqtt_next(earlier, &pos).publish;
+        const struct mqtt_publish m = mqtt_next(again, &again_pos).publish;
+        ck_assert_uint_eq(m.id, first.id);
+        ck_assert(m.is_duplicate && span_equal(m.payload, first.payload));
+    }
+}
+
+START_TEST(retained_messages_keep_their_packet_ids_although_their_topics_change_and_their_node_dies)
+{
+    begin(true);
+    struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
+    retain_numbers(publisher, 4, 4);
+    subscribe(hub, "n/#", 1);
+    wait_ms(500);
+    mqtt_publish(publisher, "n/0", "", true);
+    mqtt_publish(publisher, "n/2", "9", true);
+    wait_ms(500);
+    expect_same_ids(hub, resume_after_death(false, 0), 6);
+    fixture_end();
+}
+END_TEST
+
+// They are all equal. With _i they come by a shared subscription, and otherwise they have a raised priority.
+START_TEST(messages_outside_the_order_of_the_session_keep_their_packet_ids_when_their_node_dies)
+{
+    begin(true);
+    struct peer *hub = open_hub(2, 0), *p = peer_open(DIALECT_AMQP09, 0);
+    subscribe(hub, _i ? "$share/g/a" : "a", 1);
+    struct buf properties = {0};
+    content_properties_put(&properties,
+                           &(struct content_properties){.flags = PROPERTY_PRIORITY | PROPERTY_DELIVERY_MODE,
+                                                        .delivery_mode = 2,
+                                                        .priority = _i ? 4 : 9});
+    for (int i = 0; i < 5; i++) {
+        amqp_send_basic_publish(
+            &p->out, 1,
+            &(struct amqp_basic_publish){.exchange = span_str("amq.topic"), .routing_key = span_str("a")});
+        content_frames_put(&p->out, 1, 131072, buf_span(&properties), span_str("7"));
+    }
+    peer_flush(p);
+    wait_ms(3000);
+    take(hub, &(struct taken){0}, 2);
+    expect_same_ids(hub, resume_after_death(false, 0), 3);
+    buf_deinit(&properties);
+    fixture_end();
+}
+END_TEST
+
+// The bits of _i choose the first QoS, and whether the node catches up before the publisher leaves it.
+START_TEST(a_publisher_keeps_its_order_when_it_reconnects_from_a_node_that_lacks_a_change)
+{
+    const uint8_t qos = _i & 1;
+    begin(false);
+    wait_ms(3000);  // All nodes become voters.
+    struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){3, .id = "p"});
+    set_qos(hub, qos);
+    run_verb("pause_queue", qos ? QUEUE_1 : QUEUE_0, NULL);
+    ck_assert(world_stall_thread(fixture.world, 3, "meta", 50000 * SIM_MS));
+    subscribe(hub, "a", !qos);
+    wait_ms(20000);
+    publish_numbers(publisher, "a", 0, 3, 1);
+    wait_ms(_i & 2 ? 35000 : 0);
+    publish_numbers(mqtt_open((struct login){1, .id = "p"}), "a", 3, 200, 1);
+    run_verb("resume_queue", qos ? QUEUE_1 : QUEUE_0, NULL);
+    expect_numbers(hub, 0, 200);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_node_that_cannot_catch_up_with_the_others_sends_a_returning_client_away)
+{
+    begin(false);
+    wait_ms(3000);  // All nodes become voters.
+    struct peer *hub = open_hub(2, 0);
+    set_qos(hub, 0);
+    ck_assert(world_stall_thread(fixture.world, 3, "meta", 40000 * SIM_MS));
+    subscribe(hub, "a", 1);
+    wait_ms(20000);
+    ck_assert_uint_eq(mqtt_expect(mqtt_dial((struct login){3, .id = "p"}), MQTT_CONNACK), MQTT_UNAVAILABLE);
+    wait_ms(25000);
+    mqtt_open((struct login){3, .id = "p"});
+    fixture_end();
+}
+END_TEST
+
+// _i is the worker.
+START_TEST(a_stopped_worker_of_another_node_delays_no_request)
+{
+    begin(false);
+    wait_ms(3000);  // All nodes become voters.
+    ck_assert(world_stop_worker(fixture.world, 3, (uint32_t)_i, 600 * SIM_S));
+    wait_ms(15000);
+    const uint64_t began_at = now_ms();
+    unsubscribe(mqtt_open_subscriber((struct login){1, .id = "p"}, "a", 0), "a");
+    ck_assert_uint_lt(now_ms() - began_at, 200);
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("mqtt_late");
@@ -350,5 +454,13 @@ int main(void)
     tcase_add_loop_test(tests, unacknowledged_messages_precede_those_at_qos_0_after_their_node_has_died, 0,
                         2);
     tcase_add_test(tests, a_message_whose_packet_id_is_in_use_gets_another_and_keeps_it);
+    tcase_add_test(tests,
+                   retained_messages_keep_their_packet_ids_although_their_topics_change_and_their_node_dies);
+    tcase_add_loop_test(
+        tests, messages_outside_the_order_of_the_session_keep_their_packet_ids_when_their_node_dies, 0, 2);
+    tcase_add_loop_test(tests, a_publisher_keeps_its_order_when_it_reconnects_from_a_node_that_lacks_a_change,
+                        0, 4);
+    tcase_add_test(tests, a_node_that_cannot_catch_up_with_the_others_sends_a_returning_client_away);
+    tcase_add_loop_test(tests, a_stopped_worker_of_another_node_delays_no_request, 0, 2);
     return suite_run("mqtt_late", tests);
 }
