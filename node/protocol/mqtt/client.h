@@ -192,12 +192,13 @@ struct mqtt_client {
 
     // deliver.c and flights.c
     struct list unsent, flights;  // struct mqtt_flight
+    struct list handovers;        // See handover.h.
     struct map flights_by_id;
     uint64_t unsent_bytes;
     uint32_t sent_count;         // Flights that count against `window`.
     struct list flights_by_age;  // All flights, oldest first. One that is sent again keeps its place.
     uint32_t inherited_count;
-    struct map inherited;  // The fingerprints that the inherited flights had at first.
+    struct map inherited;  // The fingerprints that the inherited flights and handovers had at first.
     struct map
         own_aliases;  // Topic -> the alias that the client has been given for it, as a number in the pointer.
     uint32_t own_aliases_max;
@@ -504,7 +505,7 @@ uint64_t mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const 
 void mqtt_deliver_held(struct mqtt_client *c, const struct queue_message *held);
 void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message *stored);
 struct mqtt_origin;
-// `sub` is NULL if it has ended.
+// Also for a message of handover.h. `sub` is NULL if it has ended.
 void mqtt_deliver_retained(struct mqtt_client *c, const struct mqtt_subscription *sub,
                            const struct mqtt_message *m, const struct mqtt_origin *origin);
 // Pauses the sources that lack room, or whose turn it is not. Only the next function resumes them.
@@ -521,7 +522,7 @@ void mqtt_window_note_acknowledged(struct mqtt_client *c);
 // Where a delivery came from. `source` is NULL for a retained message.
 struct mqtt_origin {
     struct mqtt_source *source;
-    struct mqtt_client *owed_to;  // Set for a retained message that a lasting session must get.
+    struct mqtt_client *owed_to;  // Set for a retained or shared message that the session keeps.
     uint64_t number;
     uint64_t fingerprint;  // Recognizes the message when it is delivered again. 0 if nothing will.
     bool is_redelivered;

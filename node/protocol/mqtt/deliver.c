@@ -5,6 +5,7 @@
 // delivery at the highest of their QoS.
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
+#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
 #include "node/protocol/mqtt/trace.h"
 
@@ -134,6 +135,17 @@ void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p)
     put_publish(c, &aliased);
 }
 
+static bool hands_over(const struct mqtt_origin *origin, const struct mqtt_message *m,
+                       const struct mqtt_publish *p)
+{
+    if (p->qos < 2 || !origin->source || !origin->source->shared) {
+        return false;
+    }
+    struct mqtt_message sent = *m;
+    sent.is_retained = p->is_retained;
+    return mqtt_handover_begin(origin, &sent);
+}
+
 static void send_message(struct mqtt_client *c, const struct mqtt_message *m, const struct wish *w,
                          const struct mqtt_origin *origin)
 {
@@ -151,7 +163,9 @@ static void send_message(struct mqtt_client *c, const struct mqtt_message *m, co
         c->service->counters[MQTT_COUNT_DROPPED]++;
         mqtt_settle(origin, QUEUE_DISCARD);
     } else if (p.qos > 0) {
-        mqtt_flight_start(c, &p, origin);
+        if (!hands_over(origin, m, &p)) {
+            mqtt_flight_start(c, &p, origin);
+        }
     } else {
         // QoS 0 is at most once. But what another member has left unacknowledged must not be lost.
         if (!origin->is_redelivered || (origin->source->shared && m->qos > 0)) {
@@ -355,10 +369,13 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
     const bool is_readable = mqtt_read_delivered(c->service, &parts, &m);
     bool is_dropped = origin.is_redelivered;
     if (is_readable) {
-        origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
+        const bool may_be_handed_over = source->shared && m.qos == 2;
+        origin.fingerprint = c->is_lasting || may_be_handed_over ? fingerprint_of(source, &m) : 0;
         origin.is_unique = m.id.connection != 0;
         origin.id = mqtt_queued_id(source, stored->position);
-        w = wish_for(source, stored, &m);
+        if (!may_be_handed_over || !mqtt_handover_is_taken(&origin)) {
+            w = wish_for(source, stored, &m);
+        }
         is_dropped = !follow_earlier_flight(c, &origin, &w) || (origin.is_redelivered && qos_of(&m, &w) == 0);
     }
     if (!takes_turn(&origin, stored, is_dropped)) {
@@ -501,6 +518,7 @@ void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_a
         subscription_revoke(&source->consumer);  // What is marked as redelivered is not sent at QoS 0.
     }
     mqtt_outbox_forget_source(source);
+    mqtt_handovers_forget_source(source);
     mqtt_flights_forget_source(c, source);
     if (source->shared) {
         source->shared->source = NULL;
@@ -527,6 +545,10 @@ void mqtt_deliver_retained(struct mqtt_client *c, const struct mqtt_subscription
         add_wish(&w, sub, m);
     }
     w.keeps_retain = true;
+    if (mqtt_is_handed_over(origin->fingerprint)) {
+        w.is_matched = true;
+        w.qos = 2;
+    }
     follow_earlier_flight(c, origin, &w);
     send_message(c, m, &w, origin);
 }

@@ -5,6 +5,7 @@
 // The client's last messages reach their queues first. So they come before its will and before the messages
 // of the next connection, and the record says truly which QoS 2 messages have been routed.
 #include "node/base/log.h"
+#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
 
 enum {
@@ -109,6 +110,7 @@ static bool is_drained(struct mqtt_client *c)
 
 static void client_free(struct mqtt_client *c)
 {
+    mqtt_handovers_free(c);
     mqtt_outbox_free(c);
     list_each(item, &c->subscriptions)
     {

@@ -17,6 +17,7 @@
 // next connection finds it again. A message that has no position, or whose id is in use, takes step 1. One of
 // a shared subscription never does, since it leaves the session with the connection (MQTT 5.0 §4.8.2).
 #include "node/base/moves.h"
+#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
 #include "node/spill/spill.h"
 
@@ -136,6 +137,7 @@ void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how)
         subscription_settle(&origin->source->consumer, origin->number, origin->number, how);
     } else if (origin->owed_to) {
         mqtt_resend_settle(origin->owed_to, origin->fingerprint);
+        mqtt_handover_settle(origin->owed_to, origin->fingerprint);
     }
 }
 
@@ -368,6 +370,13 @@ static bool must_store_puback(const struct mqtt_flight *f)
     return f->qos == 1 && f->is_stored && !f->origin.is_unique && f->origin.source;
 }
 
+// An earlier connection may have ended before the queue had applied its acknowledgement.
+static bool may_be_in_queue(const struct mqtt_client *c, const struct mqtt_flight *f)
+{
+    const uint64_t fingerprint = f->origin.fingerprint;
+    return f->is_inherited || (mqtt_is_handed_over(fingerprint) && map_get(&c->inherited, fingerprint));
+}
+
 void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
 {
     struct mqtt_flight *f = map_get(&c->flights_by_id, p->id);
@@ -379,9 +388,15 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
         return;
     } else if (!is_refusal && (p->type == MQTT_PUBREC || must_store_puback(f))) {
         move(f, RECEIVED);
+        if (f->origin.owed_to) {  // The same write removes the session's copy.
+            mqtt_settle(&f->origin, QUEUE_ACK);
+            f->origin.owed_to = NULL;
+        }
         f->change = mqtt_session_changed(c);
         c->has_releases = true;
-    } else if (p->type == MQTT_PUBCOMP && f->is_inherited) {
+    } else if (p->type == MQTT_PUBCOMP && may_be_in_queue(c, f)) {
+        c->inherited_count += !f->is_inherited;
+        f->is_inherited = true;
         give_up_id(c, f);
         move(f, COMPLETE);
     } else {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The list of a session's outbox, the messages that come before their turn, and the stored form.
 #include "node/protocol/mqtt/outbox.h"
+#include "node/protocol/mqtt/handover.h"
 
 enum { PUBLISHER_BYTES = 32 };
 
@@ -373,8 +374,11 @@ static void load_entry(struct loading *l, const struct mqtt_owed *owed)
     struct mqtt_subscription *sub = map_get(&l->subscriptions, owed->filter_hash);
     if (mqtt_owed_is_backlog(owed)) {
         mqtt_backlog_load(l->client, owed);
-    } else if (sub && owed->rounds > 0) {
+    } else if (sub && owed->rounds > 0 && !mqtt_filter_is_shared(sub->terms.filter)) {
         mqtt_scan_load(sub, owed);
+    } else if (map_get(&l->retained, owed->fingerprint) && mqtt_is_handed_over(owed->fingerprint)) {
+        map_put(&l->client->inherited, owed->fingerprint, l->client);
+        load_resend(l, owed->fingerprint, false);
     } else if (sub && map_get(&l->retained, owed->fingerprint)) {
         load_resend(l, owed->fingerprint, false);  // It was still waiting for the window.
     }
@@ -385,9 +389,7 @@ static void index_subscriptions(struct loading *l)
     list_each(item, &l->client->subscriptions)
     {
         struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        if (!mqtt_filter_is_shared(sub->terms.filter)) {
-            map_put(&l->subscriptions, hash_bytes(sub->terms.filter), sub);
-        }
+        map_put(&l->subscriptions, hash_bytes(sub->terms.filter), sub);
     }
 }
 
@@ -408,7 +410,7 @@ void mqtt_outbox_load(struct mqtt_client *c, struct span stored)
     struct mqtt_owed *owed = (struct mqtt_owed *)all.ptr;
     const size_t count = all.len / sizeof(*owed);
     for (size_t i = 0; i < count; i++) {
-        if (owed[i].rounds == 0 && mqtt_topic_is_valid(owed[i].topic)) {
+        if (owed[i].rounds == 0 && owed[i].fingerprint != 0 && mqtt_topic_is_valid(owed[i].topic)) {
             map_put(&l.retained, owed[i].fingerprint, &owed[i]);
         }
     }

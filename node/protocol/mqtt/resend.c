@@ -5,7 +5,9 @@
 // first, or if the queue is empty. One of a shared subscription is passed over in the same way, since any
 // member may get it. A retained message has no queue, and the session keeps a copy until it is acknowledged.
 // A large one is pinned instead (retained_pins.c), and is an entry before it is first sent too.
+// A shared message at QoS 2 is resent like a retained one (handover.h).
 #include "node/base/moves.h"
+#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
 
 // No message has this fingerprint. Its entry stands for all that the queue marks as redelivered.
@@ -68,7 +70,7 @@ void mqtt_resend_add(struct mqtt_client *c, uint64_t fingerprint, const struct m
     const struct mqtt_owed queued = {.fingerprint = fingerprint};
     if (!retained) {
         mqtt_outbox_add(o, &resend_create(o, &queued, NULL)->entry, MQTT_RESEND_QUEUED);
-    } else if (!sub || mqtt_filter_matches(sub->terms.filter, retained->topic)) {
+    } else if (!sub || mqtt_filter_matches(mqtt_filter_unshared(sub->terms.filter), retained->topic)) {
         mqtt_outbox_add(o, &resend_create(o, retained, sub)->entry, MQTT_RESEND_RETAINED);
     }
 }
@@ -194,7 +196,8 @@ static void send_and_end(struct mqtt_outbox *o, struct resend *r, struct span re
 {
     struct mqtt_message m;
     if (mqtt_retained_read(record, &m) &&
-        (!m.has_expiry || mqtt_age_ms(o->client->service, m.published_at_ms) < m.expiry_s * INT64_C(1000))) {
+        (!m.has_expiry || mqtt_is_handed_over(r->owed.fingerprint) ||
+         mqtt_age_ms(o->client->service, m.published_at_ms) < m.expiry_s * INT64_C(1000))) {
         send_and_keep(o, &r->owed, r->sub, &m);
     }
     mqtt_resend_free(o, &r->entry);
@@ -234,6 +237,10 @@ static void begin_pin(struct mqtt_outbox *o, struct resend *r, struct span recor
 
 static bool advance_unpinned(struct mqtt_outbox *o, struct resend *r)
 {
+    if (mqtt_is_handed_over(r->owed.fingerprint)) {  // Its topic does not have it.
+        mqtt_resend_free(o, &r->entry);
+        return true;
+    }
     if (!mqtt_retained_has_page(o, r->owed.topic, span_str(""), r->owed.until)) {
         return false;
     }

@@ -15,6 +15,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
+#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
 
 enum { FINAL_WRITES_MAX = 60, MAJORITY_WAIT_MS = 600000 };
@@ -157,6 +158,7 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
         mqtt_flights_put(c, &flights);
         record.receipts = buf_span(&receipts);
         record.flights = buf_span(&flights);
+        mqtt_handovers_put(c, &outbox);  // They must be resent before a backlog lets new ones pass.
         mqtt_outbox_put(c, &outbox);
         record.outbox = buf_span(&outbox);
         record.flags = c->leftover_ways | (c->has_one_way ? MQTT_HAS_ONE_WAY : 0);

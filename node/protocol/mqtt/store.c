@@ -3,6 +3,7 @@
 // fences a connection that was taken over, and lets exactly one writer publish a will.
 #include "node/base/slab.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/handover.h"
 
 enum { WRITE_TIMEOUT_MS = 10000 };
 
@@ -30,6 +31,7 @@ static void count_messages(struct mqtt_service *s, struct mqtt_vhost_records *v,
     if (record->kind == MQTT_SESSIONS && mqtt_session_record_read(record->payload, &session)) {
         mqtt_receipts_count_doubts(&s->store.in_doubt, session.receipts, sign);
         mqtt_pins_count(s, v, session.outbox, sign);
+        mqtt_handovers_count(&v->handed_over, &session, sign);
     }
 }
 
@@ -54,6 +56,7 @@ static void forget_vhost_if_empty(struct mqtt_store *store, struct mqtt_vhost_re
         map_deinit(&v->records[kind]);
     }
     map_deinit(&v->pins);
+    map_deinit(&v->handed_over);
     free(map_remove_bytes(&store->vhosts, name));
 }
 
@@ -66,6 +69,7 @@ static struct mqtt_vhost_records *vhost_records(struct mqtt_store *store, struct
             map_init_borrowed(&v->records[kind]);
         }
         map_init_bytes(&v->pins);
+        map_init_u64(&v->handed_over);
         map_put_bytes(&store->vhosts, name, v);
     }
     return v;

@@ -39,7 +39,8 @@ struct mqtt_usage {
 struct mqtt_vhost_records {
     struct map records[MQTT_RECORD_KINDS];  // Key -> struct mqtt_record
     struct mqtt_usage usage[MQTT_RECORD_KINDS];
-    struct map pins;  // By the key of the parts (retained_pins.c).
+    struct map pins;         // By the key of the parts (retained_pins.c).
+    struct map handed_over;  // Fingerprint -> how often the records have it (handover.h).
 };
 
 struct mqtt_store {

@@ -86,8 +86,8 @@ static bool consume(struct mqtt_client *c, struct mqtt_subscription *sub, const 
     if (q) {
         *source = mqtt_source_start(c, q, is_shared ? sub : NULL, mqtt_queue_qos(t));
     }
-    // The acknowledgement of a QoS 2 message must be proven to be stored (flights.c).
-    if (*source && c->is_lasting && (t->options & MQTT_OPTION_QOS) == 2 &&
+    // The acknowledgement of a QoS 2 message must be proven to be stored (flights.c, handover.c).
+    if (*source && (c->is_lasting || is_shared) && (t->options & MQTT_OPTION_QOS) == 2 &&
         !(*source)->consumer.is_queue_gone) {
         queue_session_set_transactional((*source)->consumer.queue);
     }

@@ -244,7 +244,7 @@ static struct peer *resume_after_death(bool waits_long, uint16_t receive_max)
 }
 
 // The bits of _i choose retained messages and the long wait. Acknowledged retained ones may come again.
-START_TEST(packet_ids_that_were_never_stored_outlast_their_node)
+START_TEST(packet_ids_outlast_their_node)
 {
     begin(true);
     struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
@@ -290,44 +290,41 @@ START_TEST(unacknowledged_messages_precede_those_at_qos_0_after_their_node_has_d
 }
 END_TEST
 
-// The first retained message is never acknowledged, and the scan is so long that another one is due its id.
+// The first message is never acknowledged, and so many follow that another one is due its id.
 START_TEST(a_message_whose_packet_id_is_in_use_gets_another_and_keeps_it)
 {
-    enum { BATCH = 64, COUNT = (1 << 14) + 1 };
+    enum { FIRST_DERIVED_ID = 1 << 15, COUNT = FIRST_DERIVED_ID + 1 };
     begin(true);
     struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
-    retain_numbers(publisher, BATCH, BATCH);
-    struct buf filters = {0};
-    buf_bytes(&filters, "\0\1\0", 3);
-    for (unsigned i = 0; i < COUNT; i += BATCH) {
-        mqtt_put_text(&filters, "n/#");
-        buf_u8(&filters, 1);
+    subscribe(hub, "a", 1);
+    for (unsigned i = 0; i < COUNT; i++) {
+        mqtt_add_publish(publisher, message("a", "0", 1));
     }
-    mqtt_add(hub, MQTT_SUBSCRIBE << 4 | 2, &filters);
-    mqtt_expect(hub, MQTT_SUBACK);
+    mqtt_send(publisher);
+    wait_ms(5000);
     uint16_t held[2] = {0};
     size_t pos = 0;
     unsigned count = 0;
     for (const uint64_t until = now_ms() + 20000; count < COUNT && now_ms() < until; wait_ms(5)) {
-        for (struct packet p; count < COUNT && (p = mqtt_next(hub, &pos)).type != 0; count++) {
-            if (count == 0 || count == COUNT - 1) {
+        for (struct packet p; (p = mqtt_next(hub, &pos)).type != 0; count++) {
+            if (count == 0 || p.publish.id < FIRST_DERIVED_ID) {
                 held[count > 0] = p.publish.id;
             } else {
                 mqtt_put_ack(&hub->out, MQTT_5, MQTT_PUBACK, p.publish.id, MQTT_SUCCESS);
-                mqtt_send(hub);
             }
+        }
+        if (hub->out.len > 0) {
+            mqtt_send(hub);
         }
     }
     ck_assert_uint_eq(count, COUNT);
-    ck_assert_uint_ne(held[0], held[1]);
+    wait_ms(1000);
     hub = resume_after_death(false, 0);
-    pos = count = 0;
-    for (struct packet p; count < 2 && (p = mqtt_next(hub, &pos)).type != 0; wait_ms(5)) {
-        count += p.publish.id == held[count] && p.publish.is_duplicate && number_in(p.publish.payload) == 0;
-        mqtt_put_ack(&hub->out, MQTT_5, MQTT_PUBACK, p.publish.id, MQTT_SUCCESS);
-        mqtt_send(hub);
+    pos = 0;
+    for (size_t i = 0; i < 2; i++) {
+        const struct mqtt_publish m = mqtt_next(hub, &pos).publish;
+        ck_assert(m.is_duplicate && m.id == held[i]);
     }
-    ck_assert_uint_eq(count, 2);
     fixture_end();
 }
 END_TEST
@@ -422,6 +419,20 @@ START_TEST(a_node_that_cannot_catch_up_with_the_others_sends_a_returning_client_
 }
 END_TEST
 
+// With _i the subscription is shared.
+START_TEST(ordinary_messages_at_qos_1_wait_for_no_write_of_the_session)
+{
+    begin(true);
+    wait_ms(3000);  // All nodes become voters.
+    struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, _i ? "$share/g/a" : "a", 1);
+    publish_numbers(publisher, "a", 0, 100, 1);
+    ck_assert(world_stall_thread(fixture.world, 2, "meta", 5000 * SIM_MS));
+    expect_numbers(hub, 0, 100);
+    fixture_end();
+}
+END_TEST
+
 // _i is the worker.
 START_TEST(a_stopped_worker_of_another_node_delays_no_request)
 {
@@ -450,7 +461,7 @@ int main(void)
     tcase_add_loop_test(tests, a_publish_does_not_wait_for_a_former_queue_that_cannot_answer, 0, 3);
     tcase_add_loop_test(tests, a_publisher_keeps_its_order_when_it_reconnects_to_a_node_that_lacks_a_change,
                         0, 6);
-    tcase_add_loop_test(tests, packet_ids_that_were_never_stored_outlast_their_node, 0, 4);
+    tcase_add_loop_test(tests, packet_ids_outlast_their_node, 0, 4);
     tcase_add_loop_test(tests, unacknowledged_messages_precede_those_at_qos_0_after_their_node_has_died, 0,
                         2);
     tcase_add_test(tests, a_message_whose_packet_id_is_in_use_gets_another_and_keeps_it);
@@ -462,5 +473,6 @@ int main(void)
                         0, 4);
     tcase_add_test(tests, a_node_that_cannot_catch_up_with_the_others_sends_a_returning_client_away);
     tcase_add_loop_test(tests, a_stopped_worker_of_another_node_delays_no_request, 0, 2);
+    tcase_add_loop_test(tests, ordinary_messages_at_qos_1_wait_for_no_write_of_the_session, 0, 2);
     return suite_run("mqtt_late", tests);
 }

@@ -1,0 +1,371 @@
+// SPDX-License-Identifier: Apache-2.0
+// A lasting session stores a copy of the message, the queue applies its acknowledgement, and only then is the
+// message sent. Any other session needs no copy.
+//
+// A member that leaves between the first two steps keeps its copy, and the queue delivers the message again.
+// The next member drops it if any record has it. It looks once more after a write of its own, which has shown
+// it all earlier ones. Only the member whose acknowledgement the queue has applied drops a stored copy, so
+// two cannot both drop theirs.
+#include "node/protocol/mqtt/handover.h"
+#include "node/base/moves.h"
+#include "node/protocol/mqtt/outbox.h"
+
+enum { STORED_BYTES_MAX = 64 << 10 };  // No further one begins while the record has so much of messages.
+
+enum state {
+    WAITING,  // For room in the window and in the record.
+    PINNING,  // The session is being stored with the head of a large one (retained_pins.c).
+    COPYING,  // Its parts are being written.
+    SAVING,   // The session is being stored with it.
+    SETTLED,  // The queue has been sent its acknowledgement.
+    SYNCING,  // `wait` is for the proof of that.
+    TAKEN,    // It is sent when the earlier ones are.
+    SENT,     // It has a flight.
+};
+static const uint32_t MOVES[] = {
+    [WAITING] = MOVE_TO(PINNING) | MOVE_TO(SAVING),
+    [PINNING] = MOVE_TO(COPYING),
+    [COPYING] = MOVE_TO(SAVING),
+    [SAVING] = MOVE_TO(SETTLED) | MOVE_TO(TAKEN),
+    [SETTLED] = MOVE_TO(SYNCING) | MOVE_TO(TAKEN),
+    [SYNCING] = MOVE_TO(TAKEN),
+    [TAKEN] = MOVE_TO(SENT),
+    [SENT] = 0,
+};
+
+struct handover {
+    struct list link;            // mqtt_client.handovers
+    struct mqtt_client *client;  // NULL if it was given up while COPYING. The answer then frees it.
+    struct mqtt_service *service;
+    enum state state;
+    struct mqtt_origin origin;  // Its source is NULL once that has ended.
+    uint64_t fingerprint, filter_hash;
+    uint64_t change;    // While it is PINNING or SAVING, for mqtt_client.saved.
+    bool is_in_record;  // A write of the session has had it.
+    struct buf record;  // As that of a retained message. It counts in mqtt_client.unsent_bytes until SENT.
+    struct buf stored;  // What the session keeps: the same, its head, or nothing.
+    struct queue_wait wait;
+};
+
+static void move(struct handover *h, enum state next)
+{
+    assert(move_is_allowed(MOVES, h->state, next));
+    assert(h->origin.source || next >= TAKEN);
+    h->state = next;
+}
+
+static struct mqtt_retained_head head_of(const struct buf *record)
+{
+    struct mqtt_retained_head head;
+    const bool is_read = mqtt_retained_head_read(buf_span(record), &head);
+    assert(is_read);
+    return head;
+}
+
+static void release_record(struct handover *h)
+{
+    h->client->unsent_bytes -= h->record.len;
+    mqtt_charge_withheld(h->client);
+}
+
+static void destroy(struct handover *h)
+{
+    budget_release(h->service->shared->budget, BUDGET_OUTPUT, h->stored.len);
+    buf_deinit(&h->record);
+    buf_deinit(&h->stored);
+    free(h);
+}
+
+static void remove_from_client(struct handover *h)
+{
+    release_record(h);
+    list_remove(&h->link);
+    list_remove(&h->wait.link);
+    h->client = NULL;
+    if (h->state != COPYING) {
+        destroy(h);
+    }
+}
+
+static void drop(struct handover *h)
+{
+    if (h->state != WAITING) {
+        mqtt_session_changed(h->client);
+    }
+    mqtt_schedule(h->client);  // The next one has room.
+    remove_from_client(h);
+}
+
+// ---- the messages that all records have ----
+
+static uint64_t fingerprint_of(const struct mqtt_origin *origin)
+{
+    return origin->fingerprint << 2;  // It is not 0, since that of the queue is odd.
+}
+
+static void count(struct map *counts, uint64_t fingerprint, int sign)
+{
+    if (!mqtt_is_handed_over(fingerprint)) {
+        return;
+    }
+    const uintptr_t sum = (uintptr_t)map_get(counts, fingerprint) + (uintptr_t)sign;
+    if (sum > 0) {
+        map_put(counts, fingerprint, (void *)sum);  // NOLINT(performance-no-int-to-ptr)
+    } else {
+        map_remove(counts, fingerprint);
+    }
+}
+
+void mqtt_handovers_count(struct map *counts, const struct mqtt_session_record *record, int sign)
+{
+    struct reader r = reader_of(record->outbox);
+    for (struct mqtt_owed owed; mqtt_owed_next(&r, &owed);) {
+        if (owed.record.len > 0) {
+            count(counts, owed.fingerprint, sign);
+        }
+    }
+    for (r = reader_of(record->flights); !r.is_bad && reader_left(&r) > 0;) {
+        reader_u32(&r);  // The packet id, the QoS and the state.
+        count(counts, reader_u64(&r), sign);
+    }
+}
+
+// `own` is how often this delivery itself is in a record.
+static bool is_taken(const struct mqtt_origin *origin, uintptr_t own)
+{
+    const struct mqtt_client *c = origin->source->client;
+    if (!origin->is_redelivered) {
+        return false;
+    }
+    const struct mqtt_vhost_records *v = map_get_bytes(&c->service->store.vhosts, c->session.vhost_name);
+    return v && (uintptr_t)map_get(&v->handed_over, fingerprint_of(origin)) > own;
+}
+
+bool mqtt_handover_is_taken(const struct mqtt_origin *origin)
+{
+    return is_taken(origin, 0);
+}
+
+// ---- the steps ----
+
+bool mqtt_handover_begin(const struct mqtt_origin *origin, const struct mqtt_message *m)
+{
+    struct mqtt_client *c = origin->source->client;
+    const struct span vhost = c->session.vhost_name;
+    const size_t bytes = m->properties.len + m->payload.len;
+    bool is_received;
+    if (!mqtt_routes_one_way(c->service) || mqtt_flight_inherited_qos(c, origin, &is_received) > 0 ||
+        (c->is_lasting && mqtt_sessions_are_overfull(c->service, vhost, bytes))) {
+        return false;
+    }
+    struct handover *h = mem_alloc(sizeof(*h));
+    *h = (struct handover){.client = c,
+                           .service = c->service,
+                           .origin = *origin,
+                           .fingerprint = fingerprint_of(origin),
+                           .filter_hash = hash_bytes(buf_span(&origin->source->shared_filter))};
+    list_init(&h->wait.link);
+    list_add_tail(&c->handovers, &h->link);
+    mqtt_retained_put(&h->record, vhost, m);
+    c->unsent_bytes += h->record.len;
+    mqtt_charge_withheld(c);
+    return true;
+}
+
+static void save(struct handover *h, enum state next)
+{
+    move(h, next);
+    if (h->origin.is_redelivered) {
+        mqtt_session_needs_record(h->client);
+    }
+    h->change = mqtt_session_changed(h->client);
+}
+
+static void store(struct handover *h)
+{
+    const struct mqtt_client *c = h->client;
+    const bool is_pinned = c->is_lasting && h->record.len > MQTT_OWED_BYTES_MAX;
+    if (is_pinned) {
+        const uint64_t name[] = {c->nonce, c->changes};
+        const struct mqtt_key key = mqtt_key_for(c->session.vhost_name, span_of(name, sizeof(name)));
+        const struct mqtt_message m = head_of(&h->record).message;
+        mqtt_retained_head_put(&h->stored, buf_span(&h->record), &m, mqtt_key_span(&key));
+    } else if (c->is_lasting) {
+        buf_span_bytes(&h->stored, buf_span(&h->record));
+    }
+    budget_charge(h->service->shared->budget, BUDGET_OUTPUT, h->stored.len);
+    save(h, is_pinned ? PINNING : SAVING);
+}
+
+static void on_copied(void *ctx, const struct meta_result *result)
+{
+    struct handover *h = ctx;
+    mqtt_retained_end_write(h->service, h->record.len);
+    if (!h->client) {
+        destroy(h);
+        return;
+    }
+    save(h, SAVING);
+    if (result->rc != RC_OK) {  // The end of its source gives it back before that write.
+        mqtt_close(h->client, MQTT_FAILED, "its session cannot be stored with a shared message");
+    }
+}
+
+static void copy(struct handover *h)
+{
+    move(h, COPYING);
+    h->service->retained.writing_bytes += h->record.len;
+    mqtt_retained_restore_pinned(h->service, buf_span(&h->record), head_of(&h->stored).parts_key, on_copied,
+                                 h);
+}
+
+// A member that is unsubscribing takes nothing more.
+static bool may_advance(const struct handover *h)
+{
+    const struct mqtt_source *source = h->origin.source;
+    return source && source->shared && !source->consumer.is_lost && !source->consumer.is_queue_gone;
+}
+
+static void store_and_settle(struct mqtt_client *c)
+{
+    uint32_t begun = 0;
+    size_t bytes = c->outbox ? c->outbox->kept_bytes : 0;
+    list_each(item, &c->handovers)
+    {
+        struct handover *h = list_entry(item, struct handover, link);
+        if (h->state == WAITING && (begun >= c->window || bytes >= STORED_BYTES_MAX || !may_advance(h))) {
+            return;
+        }
+        if (h->state == WAITING) {
+            store(h);
+        }
+        begun++;
+        bytes += h->stored.len;
+        if (!may_advance(h) || h->change > c->saved) {
+            continue;
+        }
+        if (h->state == PINNING && mqtt_retained_may_write(c)) {
+            copy(h);
+        } else if (h->state == SAVING) {
+            mqtt_settle(&h->origin, QUEUE_ACK);
+            move(h, SETTLED);
+        }
+    }
+}
+
+static void on_synced(struct queue_wait *w)
+{
+    struct handover *h = container_of(w, struct handover, wait);
+    list_init(&w->link);
+    move(h, TAKEN);
+    mqtt_schedule(h->client);
+    if (w->has_lost_settles) {
+        mqtt_close(h->client, MQTT_FAILED,
+                   "the queue of a shared subscription has not taken an acknowledgement");
+    }
+}
+
+static void send_or_drop(struct handover *h)
+{
+    struct mqtt_client *c = h->client;
+    const struct mqtt_source *source = h->origin.source;
+    if (source && is_taken(&h->origin, c->is_lasting)) {
+        drop(h);
+        return;
+    }
+    release_record(h);
+    struct buf record = h->record;
+    h->record = (struct buf){0};
+    move(h, SENT);
+    const struct mqtt_message m = head_of(&record).message;
+    mqtt_deliver_retained(
+        c, source ? source->shared : NULL, &m,
+        &(struct mqtt_origin){.owed_to = c, .fingerprint = h->fingerprint, .is_unique = true});
+    buf_deinit(&record);
+}
+
+// All are settled before the first wait, so that they share one command.
+void mqtt_handovers_turn(struct mqtt_client *c)
+{
+    store_and_settle(c);
+    bool is_next = true;
+    list_each(item, &c->handovers)
+    {
+        struct handover *h = list_entry(item, struct handover, link);
+        if (h->state == SETTLED) {
+            move(h, SYNCING);
+            h->wait.done = on_synced;
+            if (!queue_session_sync(h->origin.source->consumer.queue, &h->wait)) {
+                on_synced(&h->wait);
+            }
+        }
+        is_next &= h->state >= TAKEN && c->state == MQTT_OPEN;
+        if (is_next && h->state == TAKEN) {
+            send_or_drop(h);
+        }
+    }
+}
+
+// ---- the end ----
+
+void mqtt_handover_settle(struct mqtt_client *c, uint64_t fingerprint)
+{
+    list_each(item, &c->handovers)
+    {
+        struct handover *h = list_entry(item, struct handover, link);
+        if (h->state == SENT && h->fingerprint == fingerprint) {
+            drop(h);
+            return;
+        }
+    }
+}
+
+// What a record may have shown to other members stays with the session.
+void mqtt_handovers_forget_source(struct mqtt_source *source)
+{
+    struct mqtt_client *c = source->client;
+    list_each(item, &c->handovers)
+    {
+        struct handover *h = list_entry(item, struct handover, link);
+        if (h->origin.source != source) {
+            continue;
+        }
+        if (h->state <= SAVING && !h->is_in_record) {
+            drop(h);
+            continue;
+        }
+        if (h->state == SAVING && h->change <= c->saved) {
+            mqtt_settle(&h->origin, QUEUE_ACK);
+        }
+        if (h->state < TAKEN) {
+            list_remove(&h->wait.link);
+            move(h, TAKEN);
+        }
+        h->origin.source = NULL;
+    }
+}
+
+void mqtt_handovers_free(struct mqtt_client *c)
+{
+    list_each(item, &c->handovers)
+    {
+        remove_from_client(list_entry(item, struct handover, link));
+    }
+}
+
+// A pin whose parts are not complete has no fingerprint, so it stands for no message.
+void mqtt_handovers_put(struct mqtt_client *c, struct buf *to)
+{
+    list_each(item, &c->handovers)
+    {
+        struct handover *h = list_entry(item, struct handover, link);
+        if (h->state == WAITING) {
+            return;
+        }
+        h->is_in_record = h->state >= SAVING;
+        mqtt_owed_put(to, &(struct mqtt_owed){.filter_hash = h->filter_hash,
+                                              .fingerprint = h->is_in_record ? h->fingerprint : 0,
+                                              .topic = head_of(&h->stored).message.topic,
+                                              .record = buf_span(&h->stored)});
+    }
+}
