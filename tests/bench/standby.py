@@ -2,14 +2,17 @@
 """Measures a standby vhost behind a long round trip, beside idle queues and a deep backlog.
 
 Both sites run on this machine. With few cores the standby takes processor time from its primary, so the
-primary's CPU time for each message is printed beside its highest rate.
+primary's CPU time for each message is printed beside its highest rate. That rate is measured with a consumer
+that keeps up, so that little is copied, and with all messages stored and copied.
 """
 import argparse
+import math
 import os
 import subprocess
 import sys
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
@@ -20,84 +23,119 @@ from waiting import wait_until  # noqa: E402
 from warren import Cluster, build  # noqa: E402
 
 
-class Meter:
-    """The CPU time and the memory of a cluster's nodes."""
+def cpu_s(cluster: Cluster) -> float:
+    stats = [Path(f"/proc/{cluster.pid(node)}/stat").read_text().split() for node in nodes_of(cluster)]
+    return sum(int(field) for stat in stats for field in stat[13:15]) / os.sysconf("SC_CLK_TCK")
 
-    def __init__(self, cluster: Cluster) -> None:
-        self.folders = [Path(f"/proc/{cluster.pid(node)}") for node in nodes_of(cluster)]
 
-    def cpu_s(self) -> float:
-        ticks = [int(field) for f in self.folders for field in (f / "stat").read_text().split()[13:15]]
-        return sum(ticks) / os.sysconf("SC_CLK_TCK")
+@dataclass
+class Step:
+    memory_mb: list[list[float]]  # The peak of each node of each site.
+    seconds: float = 0
+    lag_s: float = 0
+    primary_cpu_s: float = 0
 
-    def memory_mb(self) -> float:
-        """Of the largest node."""
-        texts = [(f / "status").read_text() for f in self.folders]
-        return max(int(text.split("RssAnon:")[1].split()[0]) for text in texts) / 1000
+
+def peaks_mb(steps: list[Step], site: int) -> list[float]:
+    return [max(node) for node in zip(*(step.memory_mb[site] for step in steps))]
 
 
 class Bench:
     def __init__(self, options: argparse.Namespace, first: Cluster, second: Cluster) -> None:
-        self.options = options
+        self.options, self.sites = options, (first, second)
         self.primary, self.standby = StandbySite(first, "shop"), StandbySite(second, "shop")
-        self.meters = Meter(first), Meter(second)
         self.is_following = False
+        self.steps: list[Step] = []
 
-    def load(self, queue: str, count: int, *flags: str) -> list[str]:
-        return [f"{build}/warren-perf", "-h", self.primary.uri(), "-qq", "-u", queue, "-c", "1000",
-                "-s", str(self.options.size), "-C", str(count), *flags]
+    def measure(self, title: str, is_over: Callable[[], bool], messages: int = 0) -> Step:
+        """All figures but the seconds include the rounds that copy what the step has left."""
+        started, cpu_before = time.monotonic(), [cpu_s(site) for site in self.sites]
+        step = Step([[0.0] * site.nodes for site in self.sites])
 
-    def measure(self, title: str, is_over: Callable[[], bool], messages: int = 0) -> None:
-        started, cpu_before = time.monotonic(), [meter.cpu_s() for meter in self.meters]
-        memory, lag = [0.0, 0.0], 0.0
+        def look() -> float:
+            """Returns the recovery point. Without a standby it asks too, so that all steps pay the same."""
+            for peaks, site in zip(step.memory_mb, self.sites):
+                peaks[:] = [max(peak, site.memory(node) / 1e6) for peak, node in zip(peaks, nodes_of(site))]
+            rows = self.standby.api.get("standby")
+            if not self.is_following:
+                return math.inf
+            step.lag_s = max(step.lag_s, rows[0]["lag_seconds"])
+            return float(rows[0]["recovery_point_ms"]) / 1000
 
-        def look() -> bool:
-            nonlocal memory, lag
-            memory = [max(peak, meter.memory_mb()) for peak, meter in zip(memory, self.meters)]
-            if self.is_following:
-                lag = max(lag, self.standby.status()["lag_seconds"])
-            return is_over()
+        wait_until(lambda: look() and is_over(), title, 900, details=self.standby.status)
+        step.seconds, ended = time.monotonic() - started, time.time()
+        wait_until(lambda: look() > ended, "the standby to catch up", 900, details=self.standby.status)
+        step.primary_cpu_s, standby_cpu_s = (cpu_s(site) - was for site, was in zip(self.sites, cpu_before))
+        rate = " | "
+        if messages:
+            rate = f"{messages / step.seconds:,.0f} | {step.primary_cpu_s / messages * 1e6:.2f}"
+        print(f"| {title} | {step.seconds:.1f} | {rate} | {step.lag_s:.1f} "
+              f"| {step.primary_cpu_s:.2f}, {standby_cpu_s:.2f} "
+              f"| {max(step.memory_mb[0]):.0f}, {max(step.memory_mb[1]):.0f} |", flush=True)
+        self.steps.append(step)
+        return step
 
-        wait_until(look, title, 900, details=self.standby.status)
-        seconds = time.monotonic() - started
-        cpu = [meter.cpu_s() - before for meter, before in zip(self.meters, cpu_before)]
-        rate = f"{messages / seconds:,.0f} | {cpu[0] / messages * 1e6:.2f}" if messages else " | "
-        print(f"| {title} | {seconds:.1f} | {rate} | {lag:.1f} | {cpu[0]:.2f}, {cpu[1]:.2f} "
-              f"| {memory[0]:.0f}, {memory[1]:.0f} |", flush=True)
-
-    def run(self, title: str, command: list[str], messages: int = 0) -> None:
+    def run(self, title: str, command: list[str], messages: int = 0) -> Step:
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-            self.measure(title, lambda: process.poll() is not None, messages)
+            step = self.measure(title, lambda: process.poll() is not None, messages)
         assert process.returncode == 0, command
+        return step
+
+    def load(self, title: str, queue: str, count: int, *flags: str) -> Step:
+        return self.run(title, [f"{build}/warren-perf", "-h", self.primary.uri(), "-qq", "-u", queue,
+                                "-c", "1000", "-s", str(self.options.size), "-C", str(count), *flags], count)
+
+    def add_to_backlog(self, title: str, count: int, *flags: str) -> Step:
+        """Once it is full, a message leaves for each that arrives, and the standby must follow both."""
+        limit = f"x-max-length={self.options.backlog}"
+        return self.load(title, "backlog", count, "-y", "0", "-qa", limit, *flags)
 
     def fill(self) -> None:
         queues = [{"name": f"idle-{i}", "durable": True, "arguments": {"x-queue-type": "quorum"}}
                   for i in range(self.options.queues)]
-        api, count = Api(self.primary.broker, timeout_s=900), self.options.backlog
+        api = Api(self.primary.broker, timeout_s=900)
         api.expect(204, "POST", path("definitions", "shop"), {"queues": queues})
-        self.run("Fill the backlog", self.load("backlog", count, "-y", "0"), count)
+        self.add_to_backlog("Fill the backlog", self.options.backlog)
+
+    def run_loads(self, how: str) -> dict[str, Step]:
+        rate, count = self.options.rate, self.options.backlog
+        self.run(f"Idle, {how}", ["sleep", "3"])
+        return {
+            "steady": self.add_to_backlog(f"Steady rate, {how}", rate * 10, "-r", str(rate)),
+            "consumed": self.load(f"Highest rate, consumed, {how}", "passing", count, "-D", str(count),
+                                  "-q", "1000"),
+            "stored": self.add_to_backlog(f"Highest rate, stored, {how}", count),
+        }
 
     def run_all(self, uri: str) -> None:
         options, second = self.options, self.standby.broker
         print("| Step | Seconds | Messages/s | Primary's CPU, µs each | Highest lag, s | CPU of each site, s "
               "| Largest node of each, MB |\n|---|--:|--:|--:|--:|--:|--:|")
         self.fill()
-        fastest = self.load("passing", options.backlog, "-D", str(options.backlog), "-q", "1000")
-        self.run("Highest rate, alone", fastest, options.backlog)
-        count = options.rate * 10
-        steady = self.load("backlog", count, "-y", "0", "-r", str(options.rate))
-        self.run("Steady rate, alone", steady, count)
+        alone = self.run_loads("alone")
+        alone_mb = peaks_mb(self.steps, 0)
         self.standby.ctl("start_standby", "--uri", uri)
-        self.measure("First copy", lambda: self.standby.status()["rounds"] > 0, options.backlog + count)
+        self.measure("First copy", lambda: self.standby.status()["rounds"] > 0, options.backlog)
         self.standby.catch_up()
         self.is_following = True
-        self.run("Idle", ["sleep", "5"])
-        self.run("Steady rate, all copied", steady, count)
-        self.run("Highest rate, followed", fastest, options.backlog)
+        followed = self.run_loads("followed")
         self.is_following = False
-        self.run("Promotion", [f"{build}/warrenctl", "--socket", f"{second.root}/n1/control.sock",
-                               "promote_standby", "-p", "shop", *["--force"] * options.force])
-        assert self.standby.ready("backlog") == options.backlog + 2 * count
+        promotion = self.run("Promotion", [f"{build}/warrenctl", "--socket", f"{second.root}/n1/control.sock",
+                                           "promote_standby", "-p", "shop", *["--force"] * options.force])
+        assert self.standby.ready("backlog") == options.backlog
+        assert self.standby.confirms("passing", b"open")
+
+        print("\n| Figure | Measured | Target |\n|---|--:|--:|")
+        print(f"| Lag at {options.rate:,} messages/s | {followed['steady'].lag_s:.1f} s | 3 s |")
+        print(f"| Promotion | {promotion.seconds:.1f} s | 10 s |")
+        for kind in "consumed", "stored":
+            by_time = 1 - alone[kind].seconds / followed[kind].seconds
+            by_cpu = 1 - alone[kind].primary_cpu_s / followed[kind].primary_cpu_s
+            print(f"| Loss of the highest rate, {kind} | {by_time:.0%}, or {by_cpu:.0%} by CPU time | 20% |")
+        more_mb = max(now - was for now, was in zip(peaks_mb(self.steps, 0), alone_mb))
+        print(f"| More memory on a node of the primary | {more_mb:.0f} MB | 100 MB |")
+        more_mb = max(peaks_mb(self.steps, 1)) - max(alone_mb)
+        print(f"| More on a node of the standby than on the primary alone | {more_mb:.0f} MB | 100 MB |")
 
 
 def main() -> None:
