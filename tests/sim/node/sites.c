@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "tests/sim/node/clocks.h"
 #include "tests/sim/node/parts.h"
+#include "tests/sim/node/standby_holdings.h"
 
 void world_set_sites(struct world *w, uint32_t first_nodes, uint32_t second_nodes)
 {
@@ -35,6 +36,13 @@ void world_site_uris(const struct world *w, enum world_site site, const char *pa
         }
     }
     buf_u8(to, 0);
+}
+
+void world_add_standby_holdings(struct world *w, uint32_t node, struct standby_holdings *sum)
+{
+    assert(world_node_is_up(w, node));
+    thread_visit(machine_of(w, node));
+    image_add_standby_holdings(sum);
 }
 
 // ---- the network ----

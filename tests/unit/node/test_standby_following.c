@@ -204,7 +204,7 @@ END_TEST
 START_TEST(eight_standbys_and_a_backup_all_proceed)
 {
     enum { VHOSTS = 8 };
-    begin_with(3, 3);
+    begin_with(_i ? 3 : 1, _i ? 3 : 1);
     fill("saved", QUORUM, 3);
     RUN(PRIMARY, "backup_cut");
     json_t *renewal = world_request("local_backup_cut", "renew", NULL);
@@ -337,7 +337,7 @@ END_TEST
 
 START_TEST(a_wrong_password_changes_nothing)
 {
-    begin_with(1, 1);
+    begin_with(_i ? 3 : 1, _i ? 3 : 1);
     fill("q", QUORUM, 5);
     follow();
     start_standby_of("/", "wrong");
@@ -352,7 +352,7 @@ END_TEST
 
 START_TEST(a_damaged_batch_changes_nothing)
 {
-    begin_with(1, 1);
+    begin_with(_i ? 3 : 1, _i ? 3 : 1);
     struct plain_client *c = fill("q", QUORUM "x-max-length=5", 5);
     follow();
     world_damage_between_sites(fixture.world, span_str("mmmmmmmm"));
@@ -394,15 +394,15 @@ int main(void)
     tcase_add_test(t, a_first_copy_completes_while_its_messages_leave);
     tcase_add_test(t, only_what_would_survive_a_restart_is_copied);
     tcase_add_test(t, a_message_is_not_copied_before_its_sync);
-    tcase_add_test(t, eight_standbys_and_a_backup_all_proceed);
+    tcase_add_loop_test(t, eight_standbys_and_a_backup_all_proceed, 0, 2);
     tcase_add_test(t, a_wiped_primary_empties_no_standby);
     tcase_add_test(t, an_old_copy_of_the_primary_empties_no_standby);
     tcase_add_test(t, a_deleted_vhost_empties_no_standby);
     tcase_add_test(t, a_queue_that_goes_with_its_node_stalls_the_standby);
     tcase_add_test(t, a_recovered_queue_stalls_the_standby);
     tcase_add_test(t, a_stream_that_gives_offsets_again_stalls_the_standby);
-    tcase_add_test(t, a_wrong_password_changes_nothing);
-    tcase_add_test(t, a_damaged_batch_changes_nothing);
+    tcase_add_loop_test(t, a_wrong_password_changes_nothing, 0, 2);
+    tcase_add_loop_test(t, a_damaged_batch_changes_nothing, 0, 2);
     tcase_add_loop_test(t, a_standby_with_a_full_disk_holds_up_no_client_and_catches_up, 0, 2);
     return suite_run("a standby that follows", t);
 }

@@ -10,6 +10,7 @@
 #include "node/queue/queue_admin.h"
 #include "node/server/node.h"
 #include "tests/sim/node/kernel.h"
+#include "tests/sim/node/standby_holdings.h"
 #include "tests/sim/sim_layout.h"
 #include <getopt.h>
 
@@ -201,4 +202,9 @@ uint64_t image_unproven_passes(void)
 const struct budget *image_budget(uint32_t worker)
 {
     return node && worker < node->workers_count ? &node->workers[worker].budget : NULL;
+}
+
+void image_add_standby_holdings(struct standby_holdings *sum)
+{
+    standby_holdings_add(sum, node->mgmt, node->workers_count);
 }
