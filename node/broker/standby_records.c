@@ -97,6 +97,23 @@ void standby_progress_deinit(struct standby_progress *p)
     warren__standby_progress__free_unpacked(p->unpacked, NULL);
 }
 
+// A promotion that has found the standby complete names the version of the vhost's record in its write.
+// Writing that record again makes it look once more.
+static void outdate_promotion(struct broker *b, const char *vhost, uint64_t id, struct meta_command *c)
+{
+    const struct broker_vhost *v = broker_vhost_find(b, span_str(vhost));
+    if (!v) {
+        return;
+    }
+    struct standby_progress stored;
+    standby_progress_read(v, SIDE_STANDBY, id, &stored);
+    if (stored.fields.is_whole) {
+        const struct meta_path path = path_vhost(span_str(vhost));
+        meta_put(c, &path, record_find(b, &path), META_IF_VERSION, record_version(b, &path));
+    }
+    standby_progress_deinit(&stored);
+}
+
 void standby_progress_write(struct broker *b, const char *vhost, enum standby_side side,
                             const struct standby_progress *p, broker_done_fn *done, void *ctx)
 {
@@ -109,6 +126,9 @@ void standby_progress_write(struct broker *b, const char *vhost, enum standby_si
     meta_command_init(&c);
     meta_put(&c, &path, buf_span(&packed), side == SIDE_PRIMARY ? unchanged : META_IF_ANY, p->version);
     buf_deinit(&packed);
+    if (side == SIDE_STANDBY && !p->fields.is_whole) {
+        outdate_promotion(b, vhost, p->fields.id, &c);
+    }
     submit_in_vhost(b, vhost, &c, done, ctx);
 }
 

@@ -46,7 +46,7 @@ struct link_plan {
     const char *component, *parameter;
 };
 
-// A kind reads these fields and writes only `run`. They stay valid and unchanged from `start` until `stop`.
+// A kind writes only the last two fields. The others stay valid and unchanged from `start` until `stop`.
 struct link {
     const struct link_context *context;
     struct link_name id;
@@ -54,8 +54,9 @@ struct link {
     // Every local declaration, consumer and publish must be checked for this user. The name is empty if an
     // operator defined the link. A user of an external back end has grants that allow nothing.
     struct broker_caller user;
-    uint64_t epoch;  // Rises with every change of the owner.
-    void *run;       // The kind's own state.
+    uint64_t epoch;     // Rises with every change of the owner.
+    void *run;          // The kind's own state.
+    uint32_t uri_turn;  // For a kind that takes its URIs in turn. It lasts from one attempt to the next.
 };
 
 enum { LINK_RECONNECT_MS_MIN = 1000 };

@@ -32,14 +32,15 @@ class Line:
         self.is_cut, self.answer_bytes, self.sockets = False, 0, []
         self.listeners = {node: socket.create_server(("127.0.0.1", 0)) for node in nodes_of(cluster)}
         for node, listener in self.listeners.items():
-            threading.Thread(target=self.accept, args=(listener, cluster.port(node)), daemon=True).start()
+            far = cluster.parameters(node)
+            threading.Thread(target=self.accept, args=(listener, (far.host, far.port)), daemon=True).start()
 
-    def accept(self, listener, port):
+    def accept(self, listener, address):
         with contextlib.suppress(OSError):
             while True:
                 near = listener.accept()[0]
                 try:
-                    far = socket.create_connection(("127.0.0.1", port))
+                    far = socket.create_connection(address)
                 except OSError:
                     near.close()
                     continue

@@ -5,11 +5,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from every_type import start
 from http_api import path
-from standby_sites import KINDS, bodies, nodes_of, own_pair
+from netns import NetCluster
+from standby_sites import KINDS, Line, StandbySite, bodies, nodes_of, own_pair
 from waiting import wait_until
 from wall_clock import DAY_MS, WallClock
-from warren import Consumer, Publisher, log_phrase
+from warren import Cluster, Consumer, Publisher, log_phrase
 
 PLANNED_STEPS = [b"standby_left_out", b"standby_freeze", b'"is_frozen":true', b"standby_hand_over"]
 
@@ -221,6 +223,49 @@ def test_a_promotion_survives_a_silent_node_of_the_primary_at_each_step(step):
             wait_until(lambda: "n1@localhost" not in first.json("n2", "cluster_status")["running_nodes"])
             assert step == b"standby_hand_over" or not pair.standby.is_open()
             first.do("resume", "n1")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("step", PLANNED_STEPS)
+def test_a_promotion_survives_a_killed_node_of_the_primary_at_each_step(pair, step):
+    first = pair.primary.broker
+    pair.fill(0)
+    pair.follow(nodes=["n1"])
+    is_dead = when_passing(pair.line, step, lambda: first.do("kill", "n1"))
+    with promoting_under_load(pair):
+        wait_until(is_dead.is_set)
+        pair.standby.await_state("down")
+        assert not pair.standby.is_open()
+        start(first, "n1")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("step", PLANNED_STEPS)
+def test_a_node_that_is_cut_off_with_its_clients_confirms_nothing_that_the_standby_lacks(step):
+    def promote():
+        return standby.ctl("promote_standby", check=False).returncode == 0
+
+    with NetCluster(3) as first, Cluster(1) as second, contextlib.closing(Line(first)) as line:
+        with first.connect("n1") as connection:
+            connection.channel().queue_declare("classic", durable=True, arguments={"x-queue-type": "classic"})
+        standby, port = StandbySite(second, "spare"), line.listeners["n2"].getsockname()[1]
+        standby.ctl("start_standby", "--uri", f"amqp://guest:guest@127.0.0.1:{port}/%2F")
+        standby.await_state("following")
+        publisher = started(Publisher(first, "n1", "classic", rate=50))
+        wait_until(lambda: publisher.confirmed)
+        is_cut = when_passing(line, step, lambda: first.isolate("n1"))
+        with ThreadPoolExecutor() as pool:
+            promotion = pool.submit(wait_until, promote, "the promotion", details=standby.status)
+            wait_until(is_cut.is_set)
+            wait_until(lambda: "n1@localhost" not in first.json("n2", "cluster_status")["running_nodes"])
+            if step == b"standby_hand_over":
+                promotion.result()
+            else:
+                assert not standby.is_open()
+            first.heal()
+            promotion.result()
+        wait_until(publisher.ended.is_set, "the client's end")
+        assert set(publisher.confirmed) <= {number_of(body) for body in standby.contents("classic")}
 
 
 @pytest.mark.long

@@ -72,6 +72,16 @@ def test_a_standby_of_a_lower_level_stalls(pair):
     pair.standby.await_state("stalled", "upgrade it")
 
 
+def test_a_refusal_of_the_primary_is_shown_as_text(pair):
+    def refuse(verb, is_answer, fields, _):
+        if (verb, is_answer) == ("standby_begin", True):
+            fields.update(exit=1, error="no\nRecovery point: now\x1b[2J")
+
+    pair.line.change = refuse
+    pair.start()
+    pair.standby.await_state("down", r"no\nRecovery point: now\x1b[2J")
+
+
 def test_the_link_reads_no_queue_of_another_vhost(pair):
     other, answers = Side(pair.primary.broker, "other"), []
     pair.primary.queue("own")

@@ -7,7 +7,9 @@ from pathlib import Path
 import pika
 import pytest
 
+from auth_service import AuthService
 from certificates import Identity
+from every_type import start
 from http_api import Api, path
 from standby_sites import KINDS, Pair, StandbySite, add_user, bodies, nodes_of, own_pair
 from waiting import wait_until
@@ -29,6 +31,29 @@ def test_a_wrong_password_deletes_nothing_and_is_shown_nowhere(pair):
     assert "incomplete" in pair.standby.refusal("promote_standby", "--force")
     pair.follow()
     assert pair.standby.counts() == dict.fromkeys(KINDS, 10)
+
+
+def test_a_password_that_becomes_wrong_removes_nothing(pair):
+    pair.fill()
+    pair.follow()
+    pair.start(login="guest:mistyped")
+    point = pair.standby.await_state("down", "ACCESS_REFUSED")["recovery_point"]
+    pair.primary.ctl("purge_queue", "quorum")
+    pair.primary.ctl("delete_queue", "classic")
+    assert f"Recovery point: {point}" in pair.promote("--force")
+    assert [pair.standby.contents(kind) for kind in KINDS] == [bodies(10)] * 3
+    pair.standby.await_state("promoted", "ACCESS_REFUSED")
+
+
+def test_a_user_whose_permissions_come_from_a_service_is_refused(single):
+    with AuthService() as service:
+        service.add("outside", tags="administrator")
+        conf = f"auth_backends.1 = internal\nauth_backends.2 = http\n{service.conf()}"
+        with Cluster(1, conf) as first, Pair(first, single) as pair:
+            pair.fill()
+            pair.start(login="outside:secret")
+            pair.standby.await_state("stalled", "LDAP or an HTTP service")
+            assert pair.standby.counts() == {} and first.json("n1", "standby_status") == []
 
 
 def test_the_user_must_be_an_administrator_who_may_read_every_queue(pair):
@@ -67,10 +92,29 @@ def test_a_primary_of_another_size_is_followed_over_tls(box, second_site, tmp_pa
         assert [pair.standby.contents(kind) for kind in KINDS] == [bodies(10)] * 3
 
 
-def test_an_earlier_release_is_named_as_no_primary(single):
+def test_an_earlier_release_and_a_held_level_are_named_on_either_side(single):
     with Cluster(1, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as old, Pair(old, single) as pair:
+        def refusal_as_standby(*options):
+            done = old.ctl("n1", "start_standby", "-p", "new", "--uri", pair.standby.uri(), *options,
+                           check=False)
+            assert done.returncode != 0 and "new" not in old.ctl("n1", "list_vhosts").stdout
+            return done.stderr
+
+        pair.fill()
         pair.start()
         pair.standby.await_state("down", "0.6.0 or later")
+        old.env["WARREN_BUILD"] = build
+        assert "'start_standby' not found" in refusal_as_standby()
+
+        old.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
+        old.do("stop", "n1")
+        start(old, "n1")
+        as_primary = pair.standby.await_state("down", "the primary refuses: standby")["last_error"]
+        for text in as_primary, refusal_as_standby(), refusal_as_standby("--dry-run"):
+            assert "standby virtual hosts are not available" in text and "warren_hold_level" in text
+        old.ctl("n1", "clear_global_parameter", "warren_hold_level")
+        pair.standby.catch_up()
+        assert pair.standby.counts() == dict.fromkeys(KINDS, 10)
 
 
 def test_a_damaged_batch_changes_nothing(pair):
@@ -137,7 +181,7 @@ def test_the_routes_start_and_promote_a_standby_and_refuse_bad_input(pair):
     api.expect(400, "POST", f"{target}/promote", {})
     pair.standby.delete("vhosts", pair.standby.vhost)
     for bad in ({"uri": []}, {"uri": "amqp://"}, {"uri": "http://localhost"}, {"uri": [1]}, {"interval": 0},
-                {"exclude": "("}, {"replace": "yes"}, {"dry_run": True}):
+                {"exclude": "("}, {"replace": "yes"}, {"dry_run": True}, {"uri": [*uris, f"{uris[0]}x"]}):
         api.expect(400, "PUT", target, {"uri": uris} | bad)
     monitor.expect(401, "PUT", target, {"uri": uris})
     api.expect(204, "PUT", target, {"uri": uris, "interval": 0.1})

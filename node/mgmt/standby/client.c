@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/standby/client.h"
-#include "node/base/minmax.h"
+#include "node/base/escape.h"
 #include "node/base/reply_code.h"
 #include "node/base/slice.h"
+#include "node/base/utf8.h"
 #include "node/link/end.h"
 #include "node/mgmt/standby/wire.h"
 #include <stdio.h>
 #include <stdlib.h>
 
 enum {
-    SILENCE_MS = 90000
-};  // Longer than any operation of the primary waits. Heartbeats find a dead one sooner.
+    SILENCE_MS = 90000,  // Longer than any operation of the primary waits. Heartbeats find a dead one sooner.
+    PROMPT_MS = 2000,    // A node that has been silent for longer does not get the next connection.
+};
 
 struct question {
     struct list link;
@@ -24,8 +26,13 @@ struct question {
 
 struct standby_client {
     struct mgmt *mgmt;
+    struct duty *duty;
+    struct span uris[STANDBY_URIS_MAX];
+    uint32_t uris_count, uris_tried;
     struct link_end *end;  // NULL once it has failed.
     bool is_open;
+    bool is_node_at_fault;
+    uint64_t silent_since_ns;  // It counts only while an answer is due.
     struct link_error error;
     struct standby_packet_reader reader;
     struct list unsent, sent;
@@ -72,9 +79,18 @@ static void refuse_all(struct standby_client *c, struct list *questions)
     }
 }
 
+static bool is_kept_waiting(const struct standby_client *c)
+{
+    return (!c->is_open || c->sent_count > 0) &&
+           standby_now(c->mgmt) > c->silent_since_ns + PROMPT_MS * NS_PER_MS;
+}
+
 void standby_client_fail(struct standby_client *c, const char *why)
 {
     if (c->end) {
+        if (c->is_node_at_fault || is_kept_waiting(c)) {
+            c->duty->uri_turn++;
+        }
         snprintf(c->error.text, sizeof(c->error.text), "%s", why);
         link_end_close(c->end);
         c->end = NULL;
@@ -99,7 +115,9 @@ static void send_unsent(struct standby_client *c)
            c->sent_bytes <= STANDBY_CALLS_BYTES_MAX) {
         struct question *q = list_entry(list_pop(&c->unsent), struct question, link);
         list_add_tail(&c->sent, &q->link);
-        c->sent_count++;
+        if (c->sent_count++ == 0) {
+            c->silent_since_ns = standby_now(c->mgmt);
+        }
         c->sent_bytes += q->bytes;
         link_end_publish(c->end, &(struct link_message){.body = buf_span(&q->packet)}, false);
         q->packet.len = 0;
@@ -126,6 +144,17 @@ void standby_client_ask(struct standby_client *c, const char *verb, json_t *fiel
     send_unsent(c);
 }
 
+// The primary's texts are shown to the operator.
+static void make_printable(json_t *answer, const char *key)
+{
+    if (json_object_get(answer, key)) {
+        struct buf text = {0};
+        escape_text(&text, utf8_start(span_str(wire_text(answer, key)), STANDBY_TEXT_BYTES));
+        json_object_set_new(answer, key, json_span(buf_span(&text)));
+        buf_deinit(&text);
+    }
+}
+
 static bool take_answer(struct standby_client *c, const struct standby_packet *packet)
 {
     list_each(item, &c->sent)
@@ -133,6 +162,9 @@ static bool take_answer(struct standby_client *c, const struct standby_packet *p
         struct question *q = list_entry(item, struct question, link);
         json_t *answer = q->number == packet->number ? standby_wire_parse(packet) : NULL;
         if (answer) {
+            make_printable(answer, "error");
+            make_printable(answer, "refusal");
+            c->is_node_at_fault |= !wire_is_ok(answer);
             c->sent_count--;
             c->sent_bytes -= q->bytes;
             answer_later(q, answer);
@@ -148,10 +180,12 @@ static void on_bytes(void *ctx, struct link_end *end, const struct link_delivery
     struct standby_client *c = ctx;
     struct reader input = reader_of(d->message.body);
     struct standby_packet packet;
+    c->silent_since_ns = standby_now(c->mgmt);
     enum rc rc;
     do {
         rc = standby_packet_read(&c->reader, &input, &packet);
     } while (rc == RC_OK && take_answer(c, &packet));
+    c->is_node_at_fault |= rc != RC_MORE;
     if (rc == RC_MORE) {
         send_unsent(c);
     } else if (rc == RC_CORRUPT) {
@@ -166,39 +200,62 @@ static void on_opened(void *ctx, struct link_end *end)
     (void)end;
     struct standby_client *c = ctx;
     c->is_open = true;
+    c->error.code = 0;
     send_unsent(c);
 }
 
+static void dial(struct standby_client *c);
+
+// A node's refusal of the login, which has a code, says more than that another cannot be reached.
 static void on_failed(void *ctx, struct link_end *end, const struct link_error *why)
 {
-    (void)end;
     struct standby_client *c = ctx;
-    c->error.code = why->code;
-    standby_client_fail(c, why->code == REPLY_UNEXPECTED_FRAME
+    const struct link_error error = why->code == 0 && c->error.code != 0 ? c->error : *why;
+    c->error = error;
+    if (!c->is_open && c->uris_tried < c->uris_count) {
+        link_end_close(end);
+        c->duty->uri_turn++;
+        dial(c);
+        return;
+    }
+    c->is_node_at_fault = true;
+    standby_client_fail(c, error.code == REPLY_UNEXPECTED_FRAME
                                ? "the other side cannot be a primary, which needs Warren 0.6.0 or later"
-                               : why->text);
+                               : error.text);
 }
 
-struct standby_client *standby_client_open(const struct duty *d)
+// The standby's id is random, and spreads the links of several vhosts over the primary's nodes.
+static void dial(struct standby_client *c)
 {
     static const struct link_end_callbacks callbacks = {
         .opened = on_opened, .failed = on_failed, .deliver = on_bytes};
+    const struct duty *d = c->duty;
+    const uint64_t turn = hash_u64(d->record.following.id) % c->uris_count + d->uri_turn;
+    const struct link_end_config config = {.protocol = LINK_AMQP09,
+                                           .uris = &c->uris[turn % c->uris_count],
+                                           .uris_count = 1,
+                                           .name = span_str("Standby"),
+                                           .is_standby = true,
+                                           .callbacks = &callbacks,
+                                           .ctx = c};
+    c->uris_tried++;
+    c->silent_since_ns = standby_now(c->mgmt);
+    c->end = link_end_open(d->link->context->ends, &config);
+}
+
+struct standby_client *standby_client_open(struct duty *d)
+{
     struct standby_client *c = mem_zalloc(sizeof(*c));
     c->mgmt = d->mgmt;
+    c->duty = d;
     c->reader.text_bytes_max = STANDBY_JSON_BYTES_MAX;
     c->reader.attachment_bytes_max = ATTACHMENT_BYTES_MAX;
     list_init(&c->unsent);
     list_init(&c->sent);
-    struct span uris[STANDBY_URIS_MAX];
-    const uint32_t count = standby_split_uris(d->record.following.uris, uris);
-    assert(count <= STANDBY_URIS_MAX);
-    c->end = link_end_open(d->link->context->ends, &(struct link_end_config){.protocol = LINK_AMQP09,
-                                                                             .uris = uris,
-                                                                             .uris_count = count,
-                                                                             .name = span_str("Standby"),
-                                                                             .is_standby = true,
-                                                                             .callbacks = &callbacks,
-                                                                             .ctx = c});
+    c->uris_count = standby_split_uris(d->record.following.uris, c->uris);
+    assert(c->uris_count > 0);
+    assert(c->uris_count <= STANDBY_URIS_MAX);
+    dial(c);
     return c;
 }
 

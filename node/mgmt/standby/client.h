@@ -8,7 +8,9 @@ enum { STANDBY_URIS_MAX = 16 };
 uint32_t standby_split_uris(const char *text, struct span out[STANDBY_URIS_MAX]);
 
 struct standby_client;
-struct standby_client *standby_client_open(const struct duty *d);  // Its link is running.
+// Tries the URIs in turn. It begins with the link's last one, unless that node has failed, refused a request
+// or kept it waiting. The link is running, and the duty must last until the client has failed.
+struct standby_client *standby_client_open(struct duty *d);
 // Takes `fields`. `done` takes the answer, later. Answers are given in the order of their arrival. Once the
 // connection has failed, each is an error with the AMQP reply code, or 0, in "link_code".
 void standby_client_ask(struct standby_client *c, const char *verb, json_t *fields, mgmt_done_fn *done,

@@ -80,6 +80,7 @@ static void start(struct link *l)
     struct duty *d = mem_zalloc(sizeof(*d));
     l->run = d;
     d->link = l;
+    d->uri_turn = l->uri_turn;
     d->mgmt = l->context->mgmt;
     d->started_ns = standby_now(d->mgmt);
     standby_guard_init(&d->guard, b, standby_link_record(b, l->id.vhost));
@@ -94,9 +95,9 @@ static void stop(struct link *l)
     d->link = NULL;
     if (!d->has_ended && d->stopped) {
         d->stopped(d->ctx);
-    } else {
-        free_if_over(d);
     }
+    l->uri_turn = d->uri_turn;
+    free_if_over(d);
 }
 
 const struct standby_runner standby_duties = {start, stop};

@@ -14,8 +14,9 @@ struct duty {
     struct standby_record record;  // As it was at the start.
     struct standby_guard guard;
     uint64_t started_ns;
+    uint32_t uri_turn;  // The link's, which gets it back when it stops.
     bool has_ended;
-    void (*stopped)(void *ctx);  // The work may set these two, to be told when the link stops.
+    void (*stopped)(void *ctx);  // The work may set these two, to be told when the link stops. It ends later.
     void *ctx;
 };
 

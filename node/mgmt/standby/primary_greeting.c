@@ -48,8 +48,9 @@ void primary_check_fitness(struct primary *p, struct mgmt_request *r, void (*nex
     if (p->standby_level < broker_level(b)) {
         primary_refuse(r, "stalled", "the standby's cluster has a lower feature level; upgrade it");
     } else if (grants_are_asked(request_caller(r).grants)) {
-        primary_refuse(r, "stalled",
-                       "the link's user needs permissions that are stored or come with a token");
+        primary_refuse(
+            r, "stalled",
+            "the link's user has its permissions from LDAP or an HTTP service; use one from add_user");
     } else if (p->readable_version == broker_version(b)) {
         next(r);
     } else {

@@ -118,8 +118,14 @@ static void rehearse(struct mgmt_request *r)
 static bool answer_if_over(struct mgmt_request *r, const struct standby_record *record)
 {
     const enum vhost_state state = record->status.state;
-    if (state != VHOST_STANDBY && state != VHOST_PROMOTING) {
-        report(r, NULL, "The vhost is open here.");
+    const bool is_forced = record->following.promotion == PROMOTION_IS(FORCED);
+    if (is_forced && !request_flag(r, "force") && !request_flag(r, "dry-run")) {
+        // Its success would promise that nothing is lost.
+        mgmt_fail(r, RC_CONFLICT, EXIT_DATAERR,
+                  "another command has promoted the vhost by force, so messages may have stayed on the "
+                  "former primary");
+    } else if (state != VHOST_STANDBY && state != VHOST_PROMOTING) {
+        report(r, NULL, state == VHOST_OPEN ? "The vhost is open here." : "The vhost has been closed since.");
     } else if (record->following.promotion == PROMOTION_IS(NONE)) {
         mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "the promotion was given up: %s",
                   record->following.refusal);
@@ -216,6 +222,7 @@ static void promote_standby(struct mgmt_request *r)
     standby_record_read(v, &record);
     const enum vhost_state state = record.status.state;
     const bool is_forced = request_flag(r, "force");
+    const uint64_t skipped = record.status.skip_offsets;
     if (!mgmt_parse_number(request_option(r, "skip-offsets", "0"), STREAM_SKIP_OFFSETS_MAX,
                            &record.status.skip_offsets)) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "--skip-offsets is a number up to %llu",
@@ -229,6 +236,13 @@ static void promote_standby(struct mgmt_request *r)
         rehearse(r);
     } else if (state == VHOST_STANDBY && (is_forced || record.following.promotion == PROMOTION_IS(NONE))) {
         begin(r, v, &record);
+    } else if (record.status.skip_offsets > 0 && record.status.skip_offsets != skipped) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_DATAERR, "the vhost is already promoted, with a gap of %llu offsets",
+                  (unsigned long long)skipped);
+    } else if (state == VHOST_STANDBY && request_flag(r, "accept-incomplete") &&
+               !record.following.accepts_incomplete) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_TEMPFAIL,
+                  "a promotion without --accept-incomplete is under way; try again when it has ended");
     } else {
         start_watching(r);
     }
@@ -240,10 +254,8 @@ static const struct mgmt_op ops[] = {
      .run = promote_standby,
      .usage = "[--force] [--accept-incomplete] [--skip-offsets N] [--dry-run]",
      .help = "Opens a standby vhost to clients. The primary closes first, and nothing is lost. With --force "
-             "it opens "
-             "at once with what it has, and --skip-offsets then leaves a gap in every stream. --dry-run "
-             "prints the "
-             "recovery point and what is left out.",
+             "it opens at once with what it has, and --skip-offsets then leaves a gap in every stream. "
+             "--dry-run prints the recovery point and what is left out.",
      .banner = "Promoting vhost \"{vhost}\" ...",
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE,
      .timeout_s = 120},

@@ -2,6 +2,7 @@
 // start_standby, recopy_standby and stop_standby. They only change the vhost's record, and the link does the
 // rest.
 #include "node/base/escape.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/link/end.h"
 #include "node/mgmt/parse.h"
 #include "node/mgmt/queues/queue_request.h"
@@ -41,13 +42,14 @@ static bool refuses_during_promotion(struct mgmt_request *r, const struct standb
 struct start {
     struct mgmt_request *request;
     uint64_t interval_ms;
-    struct buf peer, plan;
+    struct buf peer, peer_vhost, plan;
     uint32_t queues;
 };
 
 static void start_free(struct start *s)
 {
     buf_deinit(&s->peer);
+    buf_deinit(&s->peer_vhost);
     buf_deinit(&s->plan);
     free(s);
 }
@@ -63,6 +65,9 @@ static bool check_uri(struct start *s, struct span text, struct buf *why)
         buf_printf(why, "the URI of a primary needs a host");
     } else if (s->peer.len == 0) {
         buf_printf(&s->peer, "%.*s%c", VHOST_PEER_BYTES_MAX, uri.shown, '\0');
+        buf_span_bytes(&s->peer_vhost, link_uri_vhost(&uri));
+    } else if (!span_equal(buf_span(&s->peer_vhost), link_uri_vhost(&uri))) {
+        buf_printf(why, "all URIs must name the same vhost");
     }
     link_uri_deinit(&uri);
     return why->len == 0;
@@ -185,7 +190,11 @@ static void start_standby(struct mgmt_request *r)
     struct start *s = mem_zalloc(sizeof(*s));
     s->request = r;
     struct buf why = {0};
-    if (check_options(s, &why)) {
+    if (!feature_is_enabled(FEATURE_STANDBY, broker_level(r->mgmt->broker))) {
+        broker_feature_explain(r->mgmt->broker, FEATURE_STANDBY, &why);
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", SPAN_TEXT(why));
+        start_free(s);
+    } else if (check_options(s, &why)) {
         standby_walk_queues(r->mgmt, vhost_of(r), add_to_plan, start_with_plan, s);
     } else {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", SPAN_TEXT(why));
@@ -261,17 +270,15 @@ static const struct mgmt_op ops[] = {
               "[--overwrite] [--dry-run]",
      .help =
          "Makes a vhost follow one of another cluster, and creates it if needed. Repeat --uri for each node "
-         "of "
-         "the primary. --replace displaces the primary's present standby, and --overwrite deletes the queues "
-         "here. Repeating the command changes its options.",
+         "of the primary. --replace displaces the primary's present standby, and --overwrite deletes the "
+         "queues here. Repeating the command changes its options.",
      .banner = "Starting a standby in vhost \"{vhost}\" ...",
      .flags = FLAGS},
     {.name = "recopy_standby",
      .run = recopy_standby,
      .usage = "[QUEUE]",
      .help = "Deletes a standby's copy of one queue, or of all, and copies it again. It gives up what the "
-             "primary "
-             "has lost, so back the standby up first.",
+             "primary has lost, so back the standby up first.",
      .banner = "Copying again in vhost \"{vhost}\" ...",
      .flags = FLAGS | MGMT_IN_VHOST | MGMT_WHOLE_NAMES},
     {.name = "stop_standby",

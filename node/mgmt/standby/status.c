@@ -42,8 +42,7 @@ static struct view view_standby(const struct broker_vhost *v, const struct stand
                         .interval_ms = o->interval_ms};
     if (view.is_over) {
         view.state = r->status.state == VHOST_PROMOTING ? "promoting" : "promoted";
-        view.error = o->uris[0] != '\0' ? "the former primary has not answered yet, and may still be open"
-                                        : o->refusal;
+        view.error = o->refusal;
     } else if (p->options_epoch != o->options_epoch) {
         view.state = "copying";
         view.error = "";
@@ -101,6 +100,24 @@ static void describe(json_t *row, int64_t now_ms, const struct view *view, const
     json_object_set_new(row, "node", json_text(p->node));
 }
 
+// After a forced promotion. The vhost may have a standby of its own by now, whose error comes first.
+static void warn_of_former_primary(json_t *row, const struct broker_vhost *v, const Warren__Following *o)
+{
+    struct standby_progress progress;
+    standby_progress_read(v, SIDE_STANDBY, o->id, &progress);
+    struct buf text = {0};
+    buf_span_bytes(&text, json_bytes(json_object_get(row, "last_error")));
+    buf_printf(&text, "%sthe former primary has not answered yet, and may still be open",
+               text.len > 0 ? "; " : "");
+    if (progress.fields.condition == STANDBY_IS(DOWN)) {
+        buf_printf(&text, " (%s)", progress.fields.error);
+    }
+    buf_u8(&text, 0);
+    json_object_set_new(row, "last_error", json_text((const char *)text.ptr));
+    buf_deinit(&text);
+    standby_progress_deinit(&progress);
+}
+
 json_t *standby_status_row(struct mgmt *m, struct broker_vhost *v)
 {
     if (broker_vhost_status(v).standby.len == 0) {
@@ -118,6 +135,9 @@ json_t *standby_status_row(struct mgmt *m, struct broker_vhost *v)
     json_t *row = json_pack("{s:o, s:s, s:o}", "vhost", json_text(broker_vhost_info(v)->name), "role",
                             is_primary ? "primary" : "standby", "peer", json_text(r.status.peer));
     describe(row, now_ms, &view, &progress.fields);
+    if (r.status.state != VHOST_STANDBY && r.following.uris[0] != '\0') {
+        warn_of_former_primary(row, v, &r.following);
+    }
     standby_progress_deinit(&progress);
     standby_record_deinit(&r);
     return row;
