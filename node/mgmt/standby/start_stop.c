@@ -37,6 +37,17 @@ static bool refuses_during_promotion(struct mgmt_request *r, const struct standb
     return is_under_way;
 }
 
+// The link writes the vhost's record too. A command that it has overtaken starts again.
+static void on_written(void *ctx, const struct broker_result *result)
+{
+    struct mgmt_request *r = ctx;
+    if (result->rc == RC_CONFLICT && request_left_ms(r) > 0) {
+        r->op->run(r);
+    } else {
+        mgmt_broker_done(r, result);
+    }
+}
+
 // ---- start_standby ----
 
 struct start {
@@ -122,7 +133,7 @@ static void on_started(void *ctx, const struct broker_result *result)
     if (result->rc == RC_OK) {
         answer_plan(s, "The vhost is a standby. standby_status shows whether it has reached its primary.");
     } else {
-        mgmt_broker_done(s->request, result);
+        on_written(s->request, result);
     }
     start_free(s);
 }
@@ -223,7 +234,7 @@ static void write_recopy(struct mgmt_request *r, struct standby_record *record, 
     }
     o->recopied = groups;
     o->n_recopied = count;
-    standby_record_write(r->mgmt->broker, vhost_of(r), record, mgmt_broker_done, r);
+    standby_record_write(r->mgmt->broker, vhost_of(r), record, on_written, r);
     o->recopied = NULL;
 }
 
@@ -257,7 +268,7 @@ static void stop_standby(struct mgmt_request *r)
                   "the standby has taken over. Use start_standby --overwrite, reopen_vhost or delete_vhost");
     } else if (!refuses_during_promotion(r, &record)) {
         record.following.id = record.followed.id = 0;
-        standby_record_write(r->mgmt->broker, vhost_of(r), &record, mgmt_broker_done, r);
+        standby_record_write(r->mgmt->broker, vhost_of(r), &record, on_written, r);
     }
     standby_record_deinit(&record);
 }

@@ -192,23 +192,35 @@ END_TEST
 // ---- forced promotions ----
 
 // The command's node freezes between its check and its write, and meanwhile a round gives up a copy.
-START_TEST(a_standby_that_becomes_incomplete_under_the_command_needs_consent)
+static void ask_across_a_replacement(uint32_t nth_node, json_t *request)
 {
     enum { CLUSTER_PORT = 25672 };
     begin_with(1, 3);
     fill("q", KINDS[0].arguments, 5);
     follow();
-    const uint32_t node = STANDBY + (uint32_t)_i;
     json_t *outcome = NULL;
     world_pause_before_sending(fixture.world, (enum world_port)CLUSTER_PORT, span_str("amqp://guest"),
                                9 * SIM_S);
-    world_command(fixture.world, node, world_request("promote_standby", "--force", NULL), keep_answer,
-                  &outcome);
+    world_command(fixture.world, STANDBY + nth_node, request, keep_answer, &outcome);
     world_set_site_link(fixture.world, (struct world_link){200000, 50 * SIM_MS, 20 * SIM_MS, 0});
     RUN(PRIMARY, "delete_queue", "q");
     publish(fill("q", KINDS[0].arguments, 0), "q", (struct plain_message){.bytes = 100000}, 8);
     await_answer(&outcome);
+}
+
+START_TEST(a_standby_that_becomes_incomplete_under_the_command_needs_consent)
+{
+    ask_across_a_replacement((uint32_t)_i, world_request("promote_standby", "--force", NULL));
     ck_assert_msg(!is_ok(answer) && strstr(last_answer(), "--accept-incomplete"), "%s", last_answer());
+    sites_end();
+}
+END_TEST
+
+START_TEST(other_commands_succeed_although_the_link_writes_meanwhile)
+{
+    ask_across_a_replacement(1, _i ? world_request("recopy_standby", NULL)
+                                   : world_request("start_standby", "--uri=amqp://guest:guest@n1/%2F", NULL));
+    ck_assert_msg(is_ok(answer), "%s", last_answer());
     sites_end();
 }
 END_TEST
@@ -319,6 +331,7 @@ int main(void)
     tcase_add_loop_test(t, a_planned_promotion_fails_if_a_forced_one_overtakes_it, 0, 2 * STEPS);
     tcase_add_loop_test(t, either_vhost_can_be_deleted_at_any_moment, 0, 4);
     tcase_add_loop_test(t, a_standby_that_becomes_incomplete_under_the_command_needs_consent, 0, 3);
+    tcase_add_loop_test(t, other_commands_succeed_although_the_link_writes_meanwhile, 0, 2);
     tcase_add_test(t, a_repeated_promotion_accepts_no_option_that_it_cannot_honour);
     tcase_add_test(t, a_promoted_vhost_shows_why_its_former_primary_stays_open);
     tcase_add_loop_test(t, a_forced_promotion_calls_another_node_than_the_stalled_one, 0, 5);
