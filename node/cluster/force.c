@@ -243,7 +243,7 @@ static enum rc make_good(struct cluster *n)
                      "deleted",
                      s.lost);
     }
-    return n->force.nodes > 1 ? leave_cluster(n) : RC_OK;
+    return leave_cluster(n);  // A lone node too: a standby must not take logs that were cut for those that it has copied.
 }
 
 enum rc force_repair(struct cluster *n, struct buf *error)

@@ -3,11 +3,13 @@ import contextlib
 import itertools
 import socket
 import threading
+from pathlib import Path
 
 import pika
 
 from federation import EVERYTHING, Site
 from http_api import Api, path
+from stream_files import damage
 from waiting import wait_until
 from warren import Cluster
 
@@ -175,6 +177,14 @@ class Pair:
 
     def promote(self, *options):
         return self.standby.ctl("promote_standby", *options).stdout
+
+
+def damage_log(cluster, node, text):
+    """Flips a bit of these bytes in the WAL of a stopped node."""
+    files = [file for file in Path(cluster.root, node).glob("wal/wal-*") if text in file.read_bytes()]
+    assert files
+    for file in files:
+        damage(file, text)
 
 
 def add_user(site, name, tags, **permissions):

@@ -8,8 +8,10 @@ import pika
 import pytest
 
 from every_type import start
-from standby_sites import nodes_of, own_pair
+from standby_sites import Pair, nodes_of, own_pair
+from stream_files import cut_power
 from waiting import wait_until
+from warren import Cluster, compile_injector
 
 CHAIN = ["a", "b", "c", "d", "stream"]
 
@@ -127,3 +129,26 @@ def test_the_same_holds_with_crashes_deleted_queues_and_a_frozen_owner(nodes):
     with own_pair(nodes, nodes) as pair:
         assert_all_jobs_finish(pair, [freeze_owner, lambda _: crash(pair.primary.broker, "n1"), churn_queues,
                                       lambda _: crash(pair.standby.broker, owner_of(pair.standby))])
+
+
+def black_out(cluster):
+    cut_power(cluster, *nodes_of(cluster))
+    start(cluster, *nodes_of(cluster))
+
+
+def sync_stream(pair):
+    """Otherwise a power cut takes offsets back, which stalls the standby."""
+    pair.primary.ctl("set_policy", "--apply-to", "streams", "sync", "", '{"stream-sync": "commit"}')
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_the_same_holds_when_each_site_loses_its_power(nodes, tmp_path):
+    shim = compile_injector("powercut", tmp_path)
+    first, second = (Cluster(nodes, "warren.wal_file_bytes = 4MiB\n") for _ in range(2))
+    first.allow_power_cuts(shim)
+    second.allow_power_cuts(shim)
+    with first, second, Pair(first, second) as pair:
+        sync_stream(pair)
+        assert_all_jobs_finish(pair, [lambda _: black_out(second), lambda _: pair.standby.catch_up(),
+                                      lambda _: black_out(first)])

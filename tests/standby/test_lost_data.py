@@ -6,7 +6,8 @@ import pytest
 
 from every_type import start
 from reshaping import forget, replace
-from standby_sites import KINDS, StandbySite, bodies, nodes_of, own_pair
+from standby_sites import KINDS, StandbySite, bodies, damage_log, nodes_of, own_pair
+from stream_files import content_of, file_with, files, reboot
 from waiting import wait_until
 
 SIZES = pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.long)])
@@ -91,6 +92,71 @@ def test_a_forced_boot():
         start(first, "n1")
         pair.standby.await_state("diverged", "another cluster")
         assert_keeps_all(pair)
+
+
+def damage_settings(pair, kind):
+    """Stops a lone primary. Its queue "q" has ten messages, and a damaged command after the fifth."""
+    limit = 0x123456789A
+    pair.primary.queue("q", kind=kind)
+    pair.primary.publish("", "q", *bodies(5))
+    pair.primary.ctl("set_policy", "p", "q", f'{{"max-length": {limit}}}')
+    pair.primary.publish("", "q", *bodies(5, 10))
+    pair.follow()
+    pair.line.cut()
+    pair.primary.broker.do("stop", "n1")
+    damage_log(pair.primary.broker, "n1", limit.to_bytes(8, "little"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["quorum", "classic"])
+def test_a_forced_boot_of_a_damaged_lone_node(kind):
+    with own_pair(1) as pair:
+        damage_settings(pair, kind)
+        pair.primary.broker.ctl("n1", "force_boot")
+        start(pair.primary.broker, "n1")
+        pair.primary.publish("", "q", *bodies(100, 130))  # These get the ids of the lost ones.
+        assert pair.primary.counts() == {"q": 35}
+        pair.line.heal()
+        pair.standby.await_state("diverged", "another cluster")
+        pair.promote("--force")
+        assert pair.standby.contents("q") == bodies(10)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["quorum", "classic"])
+def test_a_damaged_queue_of_a_lone_node_that_is_declared_again(kind):
+    with own_pair(1) as pair:
+        damage_settings(pair, kind)
+        start(pair.primary.broker, "n1")
+        pair.line.heal()
+        assert pair.standby.await_state("stalled", "no leader")["queue"] == "q"
+        pair.primary.ctl("delete_queue", "q")
+        pair.primary.queue("q", kind=kind)
+        assert pair.standby.await_state("stalled", "lost data")["queue"] == "q"
+        pair.promote("--force")
+        assert pair.standby.contents("q") == bodies(10)
+
+
+@pytest.mark.long
+def test_a_stream_whose_replicas_all_lose_their_last_chunk():
+    with own_pair(3) as pair:
+        first, lost = pair.primary.broker, b"never synced"
+        pair.primary.queue("stream", kind="stream")
+        pair.primary.publish("", "stream", b"first", lost)
+        pair.follow()
+        wait_until(lambda: all(lost in b"".join(map(content_of, files(first, n))) for n in nodes_of(first)))
+        pair.line.cut()
+        on_all(first, "kill")
+        for node in nodes_of(first):
+            segment = file_with(first, node, lost)
+            segment.write_bytes(segment.read_bytes().partition(lost)[0])
+            reboot(first, node)
+        start(first, *nodes_of(first))
+        wait_until(lambda: pair.primary.confirms("stream", b"another"))
+        pair.line.heal()
+        assert pair.standby.await_state("stalled", "lost offsets")["queue"] == "stream"
+        pair.promote("--force")
+        assert pair.standby.contents("stream") == [b"first", lost]
 
 
 @pytest.mark.long

@@ -2,6 +2,8 @@
 #include "tests/sim/node/clocks.h"
 #include "tests/sim/node/parts.h"
 #include "tests/sim/node/standby_holdings.h"
+#include <stdio.h>
+#include <stdlib.h>
 
 void world_set_sites(struct world *w, uint32_t first_nodes, uint32_t second_nodes)
 {
@@ -126,14 +128,61 @@ struct sim_disk *world_copy_disk(struct world *w, uint32_t node)
     return sim_disk_clone(machine_of(w, node)->disk.medium);
 }
 
+// The checks then expect nothing of what the site had committed.
+static void excuse_loss(struct machine *m)
+{
+    m->world->loss.state = LOSS_DONE;
+    m->world->loss.victim = m;
+    checks_forget_site(m->world, world_site_of(m->world, m->number));
+}
+
 void world_replace_disk(struct world *w, uint32_t node, struct sim_disk *copy)
 {
     struct machine *m = machine_of(w, node);
-    assert(sites_nodes_count(w, world_site_of(w, node)) == 1);
     world_inject(w, WORLD_POWER_CUT, node, 0, SIM_S);
     sim_disk_destroy(m->disk.medium);
     m->disk.medium = copy ? copy : sim_disk_create();
-    checks_forget_site(w, world_site_of(w, node));
+    excuse_loss(m);
+}
+
+struct log_damage {
+    struct sim_disk *medium;
+    struct span bytes;
+    bool is_done;
+};
+
+static void damage_file(void *ctx, const char *name)
+{
+    struct log_damage *d = ctx;
+    char path[128];
+    snprintf(path, sizeof(path), "wal/%s", name);
+    uint8_t *content = NULL;
+    size_t len = 0;
+    if (disk_read_all(sim_disk_base(d->medium), path, SIZE_MAX, &content, &len) != RC_OK || len == 0) {
+        free(content);
+        return;
+    }
+    for (uint8_t *at = content; (at = find(at, len - (size_t)(at - content), d->bytes)) != NULL; at++) {
+        sim_disk_flip_bit(d->medium, path, (uint64_t)(at - content), 0);
+        d->is_done = true;
+    }
+    free(content);
+}
+
+bool world_damage_log(struct world *w, uint32_t node, struct span bytes)
+{
+    struct log_damage d = {.medium = machine_of(w, node)->disk.medium, .bytes = bytes};
+    struct disk *disk = sim_disk_base(d.medium);
+    excuse_loss(machine_of(w, node));
+    return disk->list(disk, "wal", damage_file, &d) == RC_OK && d.is_done;
+}
+
+void world_force_boot(struct world *w, uint32_t node)
+{
+    struct machine *m = machine_of(w, node);
+    const enum rc rc = disk_replace(sim_disk_base(m->disk.medium), ".", "force_boot", span_str(""));
+    assert(rc == RC_OK);
+    excuse_loss(m);
 }
 
 uint64_t world_disk_bytes(struct world *w, uint32_t node)

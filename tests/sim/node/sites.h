@@ -25,7 +25,11 @@ typedef void world_watch_fn(struct sim *s, void *ctx, uint64_t receiving_node);
 void world_watch_between_sites(struct world *w, struct span bytes, world_watch_fn *seen, void *ctx);
 void world_set_site_clocks(struct world *w, enum world_site site, int64_t ahead_ms);
 
-// For a site with one node: a copy of its disk, and a restart on such a copy or, with NULL, on a blank disk.
+// A copy of a node's disk, and a restart on such a copy or, with NULL, on a blank disk.
 struct sim_disk *world_copy_disk(struct world *w, uint32_t node);
 void world_replace_disk(struct world *w, uint32_t node, struct sim_disk *copy);  // Takes `copy`.
+// Flips a bit wherever the node's WAL has these bytes. Returns false if that is nowhere.
+bool world_damage_log(struct world *w, uint32_t node, struct span bytes);
+void world_force_boot(struct world *w,
+                      uint32_t node);  // As `warrenctl force_boot`, for the node's next start.
 uint64_t world_disk_bytes(struct world *w, uint32_t node);

@@ -52,7 +52,7 @@ END_TEST
 
 START_TEST(what_passes_while_the_link_is_cut_is_freed_and_never_sent)
 {
-    enum { BODY_BYTES = 100000, AT_ONCE = 20, COUNT = 1000 };
+    enum { BODY_BYTES = 500000, AT_ONCE = 10, COUNT = 2000 };
     begin_with(1, 1);
     struct plain_client *c = fill("q", QUORUM, 0);
     follow();
@@ -67,7 +67,7 @@ START_TEST(what_passes_while_the_link_is_cut_is_freed_and_never_sent)
         AWAIT(plain_count(c) == n + AT_ONCE);
         acknowledge_all(c, n);
     }
-    AWAIT(world_disk_bytes(fixture.world, PRIMARY) < COUNT * BODY_BYTES / 4);
+    AWAIT(world_disk_bytes(fixture.world, PRIMARY) < COUNT * BODY_BYTES / 40);
     publish(c, "q", (struct plain_message){0}, 1);
     world_cut_sites(fixture.world, false);
     await_rounds();
@@ -266,6 +266,65 @@ START_TEST(an_old_copy_of_the_primary_empties_no_standby)
 }
 END_TEST
 
+START_TEST(a_forced_boot_without_the_other_nodes_empties_no_standby)
+{
+    begin_with(3, 1);
+    fill("q", QUORUM, 2);
+    follow();
+    inject(WORLD_KILL, PRIMARY, 60000);
+    publish(client_at(2), "q", (struct plain_message){0}, 3);
+    AWAIT(figure(STANDBY, "q", "messages") == 5);
+    inject(WORLD_KILL, 2, 600000);
+    inject(WORLD_KILL, 3, 600000);
+    world_force_boot(fixture.world, PRIMARY);
+    AWAIT(figure(PRIMARY, "q", "messages") == 2);
+    expect_refusal("diverged", "force_boot");
+    sites_end();
+}
+END_TEST
+
+// The log is cut at a damaged command, and has grown beyond the standby's position when the link is back.
+START_TEST(a_forced_boot_of_a_damaged_lone_node_empties_no_standby)
+{
+    const int64_t max_length = 0x123456789a;
+    begin_with(1, 1);
+    follow();
+    wait_ms(60000);  // force_boot reads the metadata store, which the simulator saves only at some commits.
+    struct plain_client *c = fill("q", QUORUM, 2);
+    RUN(PRIMARY, "set_policy", "p", "q", "{\"max-length\": 78187493530}");
+    publish(c, "q", (struct plain_message){0}, 3);
+    await_rounds();
+    world_cut_sites(fixture.world, true);
+    inject(WORLD_RESTART, PRIMARY, 5000);
+    AWAIT(!world_node_is_up(fixture.world, PRIMARY));
+    ck_assert(world_damage_log(fixture.world, PRIMARY, span_of(&max_length, sizeof(max_length))));
+    world_force_boot(fixture.world, PRIMARY);
+    AWAIT(figure(PRIMARY, "q", "messages") == 2);
+    wait_ms(5000);
+    publish(client_at(PRIMARY), "q", (struct plain_message){0}, 20);
+    world_cut_sites(fixture.world, false);
+    expect_refusal("diverged", "force_boot");
+    sites_end();
+}
+END_TEST
+
+START_TEST(a_classic_queue_that_restarts_empty_stalls_the_standby)
+{
+    begin_with(3, 1);
+    struct plain_client *c = client_at(3);
+    plain_declare(c, "q", CLASSIC);
+    publish(c, "q", (struct plain_message){0}, 5);
+    follow();
+    world_replace_disk(fixture.world, 3, NULL);
+    AWAIT(figure(PRIMARY, "q", "messages") == 0);
+    publish(client_at(PRIMARY), "q", (struct plain_message){0}, 20);
+    expect_refusal("stalled", "lost data");
+    RUN(STANDBY, "recopy_standby", "q");
+    AWAIT(figure(STANDBY, "q", "messages") == 20);
+    sites_end();
+}
+END_TEST
+
 START_TEST(a_deleted_vhost_empties_no_standby)
 {
     begin_with(3, 1);
@@ -397,6 +456,9 @@ int main(void)
     tcase_add_loop_test(t, eight_standbys_and_a_backup_all_proceed, 0, 2);
     tcase_add_test(t, a_wiped_primary_empties_no_standby);
     tcase_add_test(t, an_old_copy_of_the_primary_empties_no_standby);
+    tcase_add_test(t, a_forced_boot_without_the_other_nodes_empties_no_standby);
+    tcase_add_test(t, a_forced_boot_of_a_damaged_lone_node_empties_no_standby);
+    tcase_add_test(t, a_classic_queue_that_restarts_empty_stalls_the_standby);
     tcase_add_test(t, a_deleted_vhost_empties_no_standby);
     tcase_add_test(t, a_queue_that_goes_with_its_node_stalls_the_standby);
     tcase_add_test(t, a_recovered_queue_stalls_the_standby);
