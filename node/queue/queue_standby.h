@@ -32,6 +32,9 @@ struct queue_standby_status {
     struct queue_copy_position position;
     uint64_t messages;
     uint64_t transient;  // Those of the messages that are not copied.
+    // A copy lacks a message below its position: it is damaged here, or was passed over as transient before
+    // the primary's queue became replicated.
+    bool lacks_messages;
 };
 // On either side. A deposed leader may give an old position, at which a write is then refused.
 MUST_USE enum rc queue_standby_status(struct queue_service *q, const struct queue_target *t,
@@ -51,12 +54,13 @@ void queue_standby_release(struct queue_service *q, uint64_t token);
 bool queue_standby_log_end(struct queue_service *q, const struct queue_target *t, struct queue_log_end *end,
                            uint32_t *quorum);
 
-// What a replica knew when its queue was deleted during a cut. The queue had no message in that cut if
-// `quorum` replicas give the same end as one with `was_empty`. It has no padding, and travels as it is.
+// What a replica knew when its queue was deleted during a cut. No message of that cut has gone to a consumer
+// or another queue if `quorum` replicas give the same end as one with `was_unread`. It has no padding, and
+// travels as it is.
 struct queue_deleted_part {
     uint64_t group;
     struct queue_log_end end;
-    uint32_t quorum, was_empty;
+    uint32_t quorum, was_unread;
 };
 // On any worker. Appends those of its replicas, unless the cut has been released.
 void queue_standby_deletions(struct queue_service *q, uint64_t token, struct buf *to);

@@ -66,6 +66,8 @@ static void write_batch(struct span batch, enum queue_copy_step step)
         command.len = 0;
         if (type == QUEUE_COPY_RECORD_MESSAGE) {
             buf_span_bytes(&command, body);
+        } else if (type == QUEUE_COPY_RECORD_EXPECTED) {
+            copy_kit_op(&command, &head.follows, QUEUE_COPY_OP_LACKING, span_str(""));
         } else {
             copy_kit_op(&command, &head.follows, type, body);
         }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Finds the queues that were deleted during a round and had no message in its cut. The round is complete
-// without their parts. Otherwise applications with short-lived durable queues would keep every round from
-// completing.
+// Finds the queues that were deleted during a round and passed on no message of its cut. The round is
+// complete without their parts. Otherwise applications with short-lived durable queues would keep every round
+// from completing.
 #include "node/mgmt/standby/primary.h"
 #include "node/mgmt/standby/queues.h"
 #include <stdlib.h>
@@ -67,7 +67,7 @@ static void answer_groups(void *ctx)
     struct map leaders;
     map_init_keyed(&leaders);
     for (size_t i = 0; i < count; i++) {
-        if (rows[i].was_empty) {
+        if (rows[i].was_unread) {
             map_put(&leaders, rows[i].group, &rows[i]);
         }
     }

@@ -82,6 +82,10 @@ void *queues_source_create(struct standby_source *s);
 void queues_source_destroy(void *source);
 void queues_source_closed(void *source, const struct standby_cut *cut);
 
+// ---- queues_refill.c ----
+
+void queues_refill(struct standby_copy *standby);  // The step STANDBY_DELETE.
+
 // ---- queues_copy.c ----
 
 extern const struct standby_subject standby_queues_subject;

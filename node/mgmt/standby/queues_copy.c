@@ -465,6 +465,11 @@ static void remove_departed(void *ctx)
     advance(q);
 }
 
+static void refill(void *ctx)
+{
+    queues_refill(((struct queues_copy *)ctx)->standby);
+}
+
 static void round_ended(void *ctx, bool is_complete)
 {
     (void)is_complete;
@@ -478,7 +483,8 @@ const struct standby_subject standby_queues_subject = {.copy_create = copy_creat
                                                        .steps = {[STANDBY_BEFORE] = before,
                                                                  [STANDBY_DEFINE] = survey,
                                                                  [STANDBY_ADD] = add,
-                                                                 [STANDBY_REMOVE] = remove_departed},
+                                                                 [STANDBY_REMOVE] = remove_departed,
+                                                                 [STANDBY_DELETE] = refill},
                                                        .round_ended = round_ended,
                                                        .ops = &mgmt_standby_queue_ops,
                                                        .source_create = queues_source_create,

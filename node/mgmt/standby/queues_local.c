@@ -94,6 +94,17 @@ static void add_position(void *ctx, uint32_t worker, const struct broker_queue *
     }
 }
 
+static void add_if_lacking(void *ctx, uint32_t worker, const struct broker_queue *q)
+{
+    struct survey *s = ctx;
+    struct queue_standby_status status;
+    if (is_ours(q) &&
+        queue_standby_status(service_of(s->request->mgmt, worker), q->target, &status) == RC_OK &&
+        status.lacks_messages) {
+        buf_u64(&s->rows, q->target->group);
+    }
+}
+
 static void answer_survey(void *ctx)
 {
     struct survey *s = ctx;
@@ -119,6 +130,11 @@ static void local_standby_replicas(struct mgmt_request *r)
 static void local_standby_positions(struct mgmt_request *r)
 {
     survey(r, add_position);
+}
+
+static void local_standby_lacking(struct mgmt_request *r)
+{
+    survey(r, add_if_lacking);
 }
 
 // ---- reading: the workers take turns until the answer is full ----
@@ -412,6 +428,7 @@ enum { FLAGS = MGMT_INTERNAL | MGMT_LOCAL };
 static const struct mgmt_op ops[] = {
     {.name = "local_standby_replicas", .run = local_standby_replicas, .flags = FLAGS | MGMT_IN_VHOST},
     {.name = "local_standby_positions", .run = local_standby_positions, .flags = FLAGS | MGMT_IN_VHOST},
+    {.name = "local_standby_lacking", .run = local_standby_lacking, .flags = FLAGS | MGMT_IN_VHOST},
     {.name = "local_standby_read", .run = local_standby_read, .flags = FLAGS},
     {.name = "local_standby_write", .run = local_standby_write, .flags = FLAGS},
     {.name = "local_standby_parcel", .run = local_standby_parcel, .flags = FLAGS},

@@ -128,7 +128,7 @@ void standby_become_incomplete(struct standby_copy *c, void (*done)(void *ctx), 
 void standby_stall(struct standby_copy *c, struct span queue, const char *why);
 void standby_spoil(struct standby_copy *c, struct span queue, const char *why);
 // Before STANDBY_REMOVE: the part of the primary's queue with this group is missing. That spoils the round,
-// unless the queue was deleted and had no message in the cut. `why` is static.
+// unless the queue was deleted and passed on no message of the cut. `why` is static.
 void standby_miss_part(struct standby_copy *c, uint64_t source, const char *why);
 // Ends the round and the connection, for example because of a malformed answer. The first reason is shown.
 void standby_fail(struct standby_copy *c, const char *format, ...) __attribute__((format(printf, 2, 3)));

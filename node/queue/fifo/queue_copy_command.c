@@ -62,6 +62,7 @@ bool queue_copy_op_is_valid(uint8_t op, struct span body)
 {
     switch (op) {
     case QUEUE_COPY_OP_SYNC:
+    case QUEUE_COPY_OP_LACKING:
         return body.len == 0;
     case QUEUE_COPY_OP_BEGIN:
         return is_valid_begin(body);

@@ -2,7 +2,8 @@
 // The commands that fill a passive queue (docs/internals/formats.md). Pure; any thread.
 //
 // They belong to no session, so their fixed part names the position that they follow instead: `counter` is
-// its `stored`, and `incarnation` is the queue_copy_digest of the rest.
+// its `stored`, and `incarnation` is the queue_copy_digest of the rest, xor `seq`. That lets a replay trust
+// the id in a damaged entry.
 //
 // A message is a QUEUE_COMMAND_ENQUEUE with QUEUE_RESTORED_COPY and the primary's stamp. Its `seq` is its id
 // there. Without a delay, `known` is its deadline or 0. All else is a QUEUE_COMMAND_COPY, which has one of
@@ -19,6 +20,7 @@ enum queue_copy_op {
     QUEUE_COPY_OP_DOUBTFUL = 4,       // Those that replace the ids in doubt.
     QUEUE_COPY_OP_MORE_DOUBTFUL = 5,  // Further ones.
     QUEUE_COPY_OP_END = 6,            // struct queue_copy_end_wire. The queue's part of a round is complete.
+    QUEUE_COPY_OP_LACKING = 7,        // Nothing. The primary has a message that the copy has passed over.
 };
 enum { QUEUE_COPY_ITEMS_MAX = 16384 };        // In one command.
 #define QUEUE_COPY_TIME_MAX (1ll << 47)       // Of a stamp. It is in the year 6429.
@@ -40,6 +42,11 @@ struct queue_copy_end_wire {
 uint64_t queue_copy_digest(const struct queue_copy_position *p);
 bool queue_copy_op_is_valid(uint8_t op, struct span body);
 bool queue_copy_message_is_valid(const struct queue_command *c);  // Only its fixed parts are looked at.
+
+static inline uint64_t queue_copy_digest_in(const struct queue_command_wire *fixed)
+{
+    return fixed->incarnation ^ fixed->seq;
+}
 
 static inline bool queue_command_is_copy(const struct queue_command *c)
 {

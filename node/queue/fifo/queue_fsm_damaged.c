@@ -5,6 +5,7 @@
 // queue. The leader finds the damage when it reads the message, and then proposes QUEUE_COMMAND_DAMAGED.
 #include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 
 bool queue_fsm_takes_damaged(const struct queue_fsm *f, struct span payload, int64_t latest_ms)
 {
@@ -12,6 +13,9 @@ bool queue_fsm_takes_damaged(const struct queue_fsm *f, struct span payload, int
     if (queue_command_decode(payload, &c) != RC_OK || c.fixed.kind != QUEUE_COMMAND_ENQUEUE ||
         c.enqueue.fixed.restored == QUEUE_RESTORED_IDS) {
         return false;
+    }
+    if (queue_command_is_copy(&c)) {
+        return queue_passive_takes(f, &c) && c.fixed.stamp_ms <= latest_ms;
     }
     const struct queue_fsm_session *s = queue_fsm_session_find(f, c.session);
     return s && c.fixed.seq == s->seq[QUEUE_STREAM_PUBLISH] + 1 && c.fixed.known < c.fixed.seq &&

@@ -34,13 +34,13 @@ bool queue_passive_is_at(const struct queue_fsm *f, const struct queue_copy_posi
     return is_at(f, position->source, queue_copy_digest(position), position->stored);
 }
 
-static bool takes(const struct queue_fsm *f, const struct queue_command *c)
+bool queue_passive_takes(const struct queue_fsm *f, const struct queue_command *c)
 {
     struct queue_copy_begin_wire begin = {0};
     if (c->fixed.kind == QUEUE_COMMAND_COPY && c->copy.op == QUEUE_COPY_OP_BEGIN) {
         memcpy(&begin, c->copy.body.ptr, sizeof(begin));
     }
-    return is_at(f, begin.source, c->fixed.incarnation, c->fixed.counter);
+    return is_at(f, begin.source, queue_copy_digest_in(&c->fixed), c->fixed.counter);
 }
 
 // ---- time ----
@@ -145,17 +145,22 @@ static void begin_batch(struct queue_fsm *f, const struct queue_command *c)
     extra->clock_offset_ms = w.clock_offset_ms;
 }
 
+static int64_t ttl_until(const struct queue_fsm *f, uint64_t deadline)
+{
+    if (deadline == 0) {
+        return -1;
+    }
+    return (int64_t)deadline > f->stamp_ms ? (int64_t)deadline - f->stamp_ms : 0;
+}
+
 // A message must not overtake those that are due and not released yet, so it becomes due after them.
 static void wait_in_line(struct queue_fsm *f, queue_ref ref, uint32_t priority, uint64_t deadline)
 {
-    int64_t ttl_ms = -1;
-    if (deadline != 0) {
-        ttl_ms = (int64_t)deadline > f->stamp_ms ? (int64_t)deadline - f->stamp_ms : 0;
-    }
-    queue_fsm_schedule(f, ref, priority, ttl_ms, -QUEUE_CLOCK_MARGIN_MS);
+    queue_fsm_schedule(f, ref, priority, ttl_until(f, deadline), -QUEUE_CLOCK_MARGIN_MS);
 }
 
-static bool store_message(struct queue_fsm *f, uint64_t index, const struct queue_command *c)
+static bool store_message(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
+                          struct queue_effects *fx)
 {
     struct queue_copy *copy = f->extra->copy;
     uint32_t priority;
@@ -170,8 +175,13 @@ static bool store_message(struct queue_fsm *f, uint64_t index, const struct queu
     copy->position.stored = c->fixed.seq;
     queue_id_map_append(&copy->map, (struct queue_id_pair){.id = c->fixed.seq, .index = index});
     remember_own_id(f, c);
-    if (c->enqueue.fixed.delay_ms > 0) {
-        queue_fsm_schedule(f, ref, priority, c->enqueue.fixed.expiry_ms, c->enqueue.fixed.delay_ms);
+    const struct queue_enqueue_wire *e = &c->enqueue.fixed;
+    if (fx) {
+        const int64_t ttl_ms = e->delay_ms > 0 ? e->expiry_ms : ttl_until(f, c->fixed.known);
+        fx->arrival = (struct queue_arrival){.ref = ref, .ttl_ms = ttl_ms, .delay_ms = e->delay_ms};
+    }
+    if (e->delay_ms > 0) {
+        queue_fsm_schedule(f, ref, priority, e->expiry_ms, e->delay_ms);
     } else if (has_due_message(f)) {
         wait_in_line(f, ref, priority, c->fixed.known);
     } else {
@@ -206,13 +216,14 @@ static void end_round(struct queue_fsm *f, struct span body)
 }
 
 // Returns false if the queue refuses the command.
-static bool apply_write(struct queue_fsm *f, uint64_t index, const struct queue_command *c)
+static bool apply_write(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
+                        struct queue_effects *fx)
 {
-    if (!takes(f, c)) {
+    if (!queue_passive_takes(f, c)) {
         return false;
     }
     if (c->fixed.kind == QUEUE_COMMAND_ENQUEUE) {
-        return store_message(f, index, c);
+        return store_message(f, index, c, fx);
     }
     switch ((enum queue_copy_op)c->copy.op) {
     case QUEUE_COPY_OP_SYNC:
@@ -236,6 +247,9 @@ static bool apply_write(struct queue_fsm *f, uint64_t index, const struct queue_
     case QUEUE_COPY_OP_END:
         end_round(f, c->copy.body);
         break;
+    case QUEUE_COPY_OP_LACKING:
+        f->extra->copy->lacks_messages = true;
+        break;
     }
     return true;
 }
@@ -255,7 +269,7 @@ void queue_passive_apply(struct queue_fsm *f, uint64_t index, const struct queue
     if (c->fixed.kind == QUEUE_COMMAND_TICK) {
         queue_fsm_make_extra(f)->clock_offset_ms = c->clock_offset_ms;
     } else if (queue_command_is_copy(c)) {
-        const bool is_taken = apply_write(f, index, c);
+        const bool is_taken = apply_write(f, index, c, fx);
         if (fx) {
             fx->has_refused_copy = !is_taken;
         }

@@ -15,6 +15,7 @@ struct queue_copy {
     struct queue_ids recent_ids;
     int64_t heard_ms;      // The primary's time at the last batch.
     bool has_shorter_ttl;  // The queue's TTL was lowered, which waits for the promotion.
+    bool lacks_messages;   // As in struct queue_standby_status. One that was dropped shows in `map` instead.
 };
 
 static inline enum queue_role queue_fsm_role(const struct queue_fsm *f)
@@ -37,6 +38,8 @@ bool queue_passive_is_at(const struct queue_fsm *f, const struct queue_copy_posi
 
 // ---- for the other files of the state machine ----
 
+// Whether a command that queue_command_is_copy follows the queue's position.
+bool queue_passive_takes(const struct queue_fsm *f, const struct queue_command *c);
 // Whether an ordinary command means something else to a passive queue.
 bool queue_passive_overrides(const struct queue_fsm *f, const struct queue_command *c);
 // Applies such a command, or to any queue one that queue_command_is_copy.

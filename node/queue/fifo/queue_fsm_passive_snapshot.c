@@ -32,6 +32,7 @@ void queue_passive_freeze(const struct queue_fsm *f, struct buf *chunks)
         buf_bytes(&chunk, &copy->position, sizeof(copy->position));
         buf_u64(&chunk, (uint64_t)copy->heard_ms);
         buf_u8(&chunk, copy->has_shorter_ttl);
+        buf_u8(&chunk, copy->lacks_messages);
     }
     buf_str32(chunks, buf_span(&chunk));
     buf_deinit(&chunk);
@@ -54,6 +55,7 @@ static enum rc restore_state(struct queue_extra *extra, struct reader *in)
     memcpy(&extra->copy->position, position, sizeof(struct queue_copy_position));
     extra->copy->heard_ms = (int64_t)reader_u64(in);
     extra->copy->has_shorter_ttl = reader_u8(in) != 0;
+    extra->copy->lacks_messages = reader_u8(in) != 0;
     return reader_end(in);
 }
 

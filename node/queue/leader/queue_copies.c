@@ -104,6 +104,7 @@ enum rc queue_standby_status(struct queue_service *q, const struct queue_target 
     }
     if (queue_fsm_is_copy(f)) {
         out->position = f->extra->copy->position;
+        out->lacks_messages = f->extra->copy->lacks_messages || f->extra->copy->map.count > out->messages;
     }
     if (r->is_volatile) {
         out->transient = out->messages;

@@ -75,6 +75,7 @@ struct queue_notes {
     uint64_t synced_index;              // Of the last QUEUE_COPY_OP_SYNC.
     uint32_t idle_cuts;                 // Since it last changed or was read.
     bool was_empty;  // It has led since the mark, and had nothing to copy from then until the cut closed.
+    bool has_no_departure;  // It has led since the mark, and no message to copy has left it since.
     struct queue_part part;
 };
 

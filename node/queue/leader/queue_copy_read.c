@@ -293,7 +293,7 @@ enum rc queue_standby_read(struct queue_service *q, const struct queue_target *t
     if (!r || !queue_replica_serves(r)) {
         return RC_NOT_LEADER;
     }
-    // Until the time is known, the queue's clock stands still. A copy's own arrivals are not noted.
+    // Until the time is known, the queue's clock stands still. A copy is nobody's source.
     const bool can_read = q->knows_time && !queue_fsm_is_copy(queue_replica_state(r));
     struct queue_notes *n = can_read ? queue_notes_of_cut(r, request->cut) : NULL;
     if (!n || !is_next_request(n->part.read, request)) {

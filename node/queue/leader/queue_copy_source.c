@@ -38,7 +38,8 @@ static void sort_next_refs(struct queue_merge *m, size_t count)
 static struct queue_copied copied_of(const struct queue_viewed *v)
 {
     if (v->state != QUEUE_IS_DEAD_LETTER) {
-        return (struct queue_copied){.ref = v->ref, .knows_deadline = true, .deadline = v->expires_at};
+        return (struct queue_copied){
+            .ref = v->ref, .is_live = true, .knows_deadline = true, .deadline = v->expires_at};
     }
     return (struct queue_copied){
         .ref = v->ref, .knows_deadline = v->reason == MESSAGE_EXPIRED, .deadline = 1};
@@ -223,7 +224,8 @@ bool queue_copy_source_put_message(struct queue_copy_source *s, const struct que
     const struct queue_command_wire fixed = {.version = QUEUE_COMMAND_VERSION,
                                              .kind = QUEUE_COMMAND_ENQUEUE,
                                              .flags = flags_of(s, &c),
-                                             .incarnation = queue_copy_digest(&s->position),
+                                             .incarnation =
+                                                 queue_copy_digest(&s->position) ^ queue_ref_index(m->ref),
                                              .counter = s->position.stored,
                                              .seq = queue_ref_index(m->ref),
                                              .known = min_u64(deadline, QUEUE_TIME_MAX),
@@ -241,11 +243,14 @@ bool queue_copy_source_put_message(struct queue_copy_source *s, const struct que
 
 // ---- removals ----
 
-static void put_gaps(struct queue_copy_source *s, struct buf *ranges)
+// A transient message was passed over if the queue was not replicated yet, which only the standby can tell.
+static void put_gaps(struct queue_copy_source *s, struct buf *ranges, struct buf *batch)
 {
-    uint64_t last = 0;
+    struct buf expected = {0};
+    uint64_t last = 0, last_expected = 0;
     for (int i = 0; i < QUEUE_COPY_ITEMS_MAX && s->passed < s->known_last; i++) {
-        const queue_ref ref = merge_next(&s->known).ref;
+        const struct queue_copied m = merge_next(&s->known);
+        const queue_ref ref = m.ref;
         const uint64_t live = ref != 0 ? queue_ref_index(ref) : s->known_last + 1;
         if (!queue_notes_copy(s->notes, ref)) {
             continue;
@@ -253,8 +258,15 @@ static void put_gaps(struct queue_copy_source *s, struct buf *ranges)
         if (live > s->passed + 1) {
             queue_id_range_put(ranges, &last, (struct queue_id_range){s->passed + 1, live - 1});
         }
+        if (m.is_live && (ref & QUEUE_REF_TRANSIENT)) {
+            queue_id_range_put(&expected, &last_expected, (struct queue_id_range){live, live});
+        }
         s->passed = live;
     }
+    if (expected.len > 0) {
+        queue_copy_batch_put(batch, QUEUE_COPY_RECORD_EXPECTED, buf_span(&expected));
+    }
+    buf_deinit(&expected);
 }
 
 static void put_departures(struct queue_merge *departures, struct buf *ranges)
@@ -303,7 +315,7 @@ bool queue_copy_source_put_removal(struct queue_copy_source *s, struct buf *batc
     struct buf body = {0};
     uint8_t type = QUEUE_COPY_RECORD_GONE;
     if (s->has_view && s->passed < s->known_last) {
-        put_gaps(s, &body);
+        put_gaps(s, &body, batch);
     } else if (!s->has_view && refs_left(&s->known) > 0) {
         put_departures(&s->known, &body);
     } else if (s->ids_at < p->ids.count) {

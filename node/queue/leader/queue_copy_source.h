@@ -7,6 +7,7 @@
 
 struct queue_copied {
     queue_ref ref;  // 0: there is none.
+    bool is_live;   // A view has it, and not as a dead letter.
     bool knows_deadline;
     uint64_t deadline;
 };
@@ -46,5 +47,5 @@ struct queue_copied queue_copy_source_next(struct queue_copy_source *s);
 // Appends its record, given its log entry. Returns false if that is no message.
 bool queue_copy_source_put_message(struct queue_copy_source *s, const struct queue_copied *m,
                                    struct span payload, struct buf *batch);
-// After the additions: appends at most one record, with bounded work. Returns false if that was the last.
+// After the additions: appends at most two records, with bounded work. Returns false if that was the last.
 bool queue_copy_source_put_removal(struct queue_copy_source *s, struct buf *batch);

@@ -189,6 +189,19 @@ static enum rc propose_removal(struct queue_replica *r, struct copy_write *w, st
     return rc;
 }
 
+static enum rc propose_if_lacking(struct queue_replica *r, struct copy_write *w, struct span expected)
+{
+    const struct queue_copy *copy = queue_fsm_extra(queue_replica_state(r))->copy;
+    struct queue_id_cursor cursor = {0};
+    struct reader ranges = reader_of(expected);
+    for (struct queue_id_range range = {0}; copy && queue_id_range_next(&ranges, &range);) {
+        if (queue_id_map_seek(&copy->map, &cursor, range.first) != range.first) {
+            return propose_op(r, w, QUEUE_COPY_OP_LACKING, span_str(""));
+        }
+    }
+    return RC_OK;
+}
+
 static enum rc propose_record(struct queue_replica *r, struct copy_write *w)
 {
     // A command of removals may take milliseconds to apply, so only a few are committed together.
@@ -203,6 +216,8 @@ static enum rc propose_record(struct queue_replica *r, struct copy_write *w)
         TRY(propose(r, w, body, false));
     } else if (type == QUEUE_COPY_RECORD_GONE) {
         TRY(propose_removal(r, w, body));
+    } else if (type == QUEUE_COPY_RECORD_EXPECTED) {
+        TRY(propose_if_lacking(r, w, body));
     } else {
         TRY(propose_op(r, w, type, body));
     }

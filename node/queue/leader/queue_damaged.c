@@ -3,6 +3,7 @@
 // (docs/internals/storage.md).
 #include "node/base/feature.h"
 #include "node/base/log.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include "node/queue/leader/queue_leader.h"
 
 // How far a stamp in the log may be ahead of the wall clock, which may have been set back since.
@@ -18,6 +19,9 @@ bool queue_damaged_is_taken(void *replica, const struct entry *e)
     }
     const struct queue_fsm *f = queue_replica_state(r);
     const int64_t now_ms = host_time_ms(r->service->config.host) + queue_fsm_extra(f)->clock_offset_ms;
+    if (queue_fsm_is_copy(f)) {
+        f->extra->copy->lacks_messages = true;  // Nobody may read it before the primary is gone.
+    }
     return queue_fsm_takes_damaged(f, e->payload, now_ms + STAMP_AHEAD_MS);
 }
 

@@ -88,6 +88,7 @@ static void part_follow_cut(struct queue_notes *n, uint64_t applied)
         part_move(n, n->replica ? QUEUE_PART_OPEN : QUEUE_PART_GONE);
         n->part.mark = applied;
         n->was_empty = n->replica && !has_messages_to_copy(n);
+        n->has_no_departure = n->replica != NULL;
     }
     if (n->vhost->is_closed && n->part.state == QUEUE_PART_OPEN) {
         part_move(n, QUEUE_PART_CLOSING);
@@ -313,10 +314,12 @@ void queue_notes_applied(struct queue_notes *n, queue_ref arrival, const struct 
         if (queue_notes_copy(n, ref)) {
             note_departure(n, ref);
             part_hold(n, ref);
+            n->has_no_departure = false;
         }
     }
     const bool has_other_engine = n->copies_transient == queue_replica_is_single(r);
     n->was_empty &= !has_other_engine;
+    n->has_no_departure &= !has_other_engine && !departures->is_incomplete;
     if (has_other_engine || (departures->is_incomplete && part_is_holding(&n->part))) {
         queue_part_end(n);
     }
@@ -369,11 +372,22 @@ void queue_notes_forget(struct queue_replica *r)
     }
     if (n) {
         n->replica = NULL;
-        n->was_empty = false;
+        n->was_empty = n->has_no_departure = false;
         n->synced_index = 0;
         notes_clear(n);
         queue_part_end(n);
     }
+}
+
+// Such messages end with their queue, so nothing elsewhere stands for them. An entry that is not applied yet
+// may have led to an early delivery.
+static bool have_all_only_waited(const struct queue_notes *n, struct queue_log_end end)
+{
+    if (!n->has_no_departure || end.index != n->replica->applied) {
+        return false;
+    }
+    const struct queue_fsm *f = queue_replica_state(n->replica);
+    return f->unacked_count == 0 && queue_fsm_dead_count(f) == 0;
 }
 
 void queue_notes_deleting(struct queue_replica *r)
@@ -383,8 +397,9 @@ void queue_notes_deleting(struct queue_replica *r)
         n->vhost->deletions.len == DELETIONS_MAX * sizeof(struct queue_deleted_part)) {
         return;
     }
-    struct queue_deleted_part d = {.group = r->group, .was_empty = n->was_empty};
+    struct queue_deleted_part d = {.group = r->group};
     if (queue_standby_log_end(r->service, &(struct queue_target){.group = r->group}, &d.end, &d.quorum)) {
+        d.was_unread = n->was_empty || have_all_only_waited(n, d.end);
         buf_bytes(&n->vhost->deletions, &d, sizeof(d));
     }
 }

@@ -87,8 +87,8 @@ static enum rc check_additions(struct reader *r, const struct queue_copy_head_wi
         const uint8_t type = reader_u8(r);
         const struct span payload = reader_str32(r);
         struct queue_command c;
-        if (type == QUEUE_COPY_RECORD_MESSAGE && is_message(payload, &c) && c.fixed.incarnation == digest &&
-            c.fixed.counter == stored && c.fixed.stamp_ms <= head->now_ms &&
+        if (type == QUEUE_COPY_RECORD_MESSAGE && is_message(payload, &c) && c.fixed.counter == stored &&
+            queue_copy_digest_in(&c.fixed) == digest && c.fixed.stamp_ms <= head->now_ms &&
             has_valid_parts(payload, &keys)) {
             stored = c.fixed.seq;
         } else {
@@ -115,9 +115,10 @@ static enum rc check_removals(struct reader *r)
     for (uint8_t type = 0; type != QUEUE_COPY_OP_END && !r->is_bad && reader_left(r) > 0;) {
         type = reader_u8(r);
         const struct span body = reader_str32(r);
-        if (type == QUEUE_COPY_RECORD_GONE) {
+        if (type == QUEUE_COPY_RECORD_GONE || type == QUEUE_COPY_RECORD_EXPECTED) {
             TRY(check_ranges(body));
-        } else if (type < QUEUE_COPY_OP_IDS || !queue_copy_op_is_valid(type, body)) {
+        } else if (type < QUEUE_COPY_OP_IDS || type > QUEUE_COPY_OP_END ||
+                   !queue_copy_op_is_valid(type, body)) {
             return RC_MALFORMED;
         }
     }

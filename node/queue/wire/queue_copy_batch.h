@@ -15,10 +15,12 @@ struct queue_copy_head_wire {
 };
 static_assert(sizeof(struct queue_copy_head_wire) == 56, "it has no padding");
 
-// Additions have only messages. Removals have ranges, and the operations from QUEUE_COPY_OP_IDS on as types.
+// Additions have only messages. Removals have ranges, and the operations from QUEUE_COPY_OP_IDS to
+// QUEUE_COPY_OP_END as types.
 enum {
-    QUEUE_COPY_RECORD_MESSAGE = 16,  // The whole command.
-    QUEUE_COPY_RECORD_GONE = 17,     // Ascending ranges of ids that the primary no longer has.
+    QUEUE_COPY_RECORD_MESSAGE = 16,   // The whole command.
+    QUEUE_COPY_RECORD_GONE = 17,      // Ascending ranges of ids that the primary no longer has.
+    QUEUE_COPY_RECORD_EXPECTED = 18,  // The same form. The copy should have the first id of each range.
 };
 uint16_t queue_copy_flags(uint16_t flags);  // What a message with these flags has in a batch.
 

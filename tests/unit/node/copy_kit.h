@@ -39,7 +39,9 @@ static inline void copy_kit_message(struct buf *to, const struct queue_copy_posi
                                     .is_persistent = true};
     const size_t size = queue_enqueue_size(&p);
     to->len = 0;
-    queue_enqueue_write(buf_extend(to, size), size, copy_kit_follows(follows), m.id, m.deadline, &p);
+    struct queue_session_id position = copy_kit_follows(follows);
+    position.incarnation ^= m.id;
+    queue_enqueue_write(buf_extend(to, size), size, position, m.id, m.deadline, &p);
     memcpy(to->ptr + QUEUE_COMMAND_STAMP_AT, &m.stamp_ms, sizeof(m.stamp_ms));
     buf_deinit(&header);
 }
@@ -69,6 +71,7 @@ static inline void copy_kit_batch(struct buf *to, enum queue_copy_step step)
         const uint64_t id[3] = {1, 2, 1000};
         const struct queue_copy_end_wire end = {{1, 9}, 1000, 1100, 50, 1};
         queue_id_range_put(&body, &(uint64_t){0}, (struct queue_id_range){2, 3});
+        queue_copy_batch_put(to, QUEUE_COPY_RECORD_EXPECTED, buf_span(&body));
         queue_copy_batch_put(to, QUEUE_COPY_RECORD_GONE, buf_span(&body));
         queue_copy_batch_put(to, QUEUE_COPY_OP_IDS, span_of(id, sizeof(id)));
         queue_copy_batch_put(to, QUEUE_COPY_OP_DOUBTFUL, span_of(id, sizeof(id)));

@@ -302,6 +302,35 @@ START_TEST(a_pause_is_followed)
 }
 END_TEST
 
+// A backup's cut needs them, or it misses a job that moves to a queue which was marked earlier.
+START_TEST(a_copy_reports_its_arrivals)
+{
+    become_copy();
+    const uint64_t index = add((struct copied){.id = 1, .deadline = PRIMARY_MS + 700});
+    ck_assert_uint_eq(queue_ref_index(k.fx.arrival.ref), index);
+    ck_assert_int_eq(k.fx.arrival.ttl_ms, 700);
+    add((struct copied){.id = 2, .delay_ms = 300});
+    ck_assert_int_eq(k.fx.arrival.ttl_ms, -1);
+    ck_assert_int_eq(k.fx.arrival.delay_ms, 300);
+}
+END_TEST
+
+// A wrong id would make the queue refuse all later commands of its log.
+START_TEST(a_damaged_message_is_replayed_only_with_its_id_and_position_intact)
+{
+    become_copy();
+    copy_kit_message(&k.cmd, &at, (struct copied){.id = 10, .stamp_ms = PRIMARY_MS});
+    ck_assert(queue_fsm_takes_damaged(&k.fsm, buf_span(&k.cmd), PRIMARY_MS));
+    ck_assert(!queue_fsm_takes_damaged(&k.fsm, buf_span(&k.cmd), PRIMARY_MS - 1));
+    for (size_t i = offsetof(struct queue_command_wire, node); i < offsetof(struct queue_command_wire, known);
+         i++) {
+        k.cmd.ptr[i] ^= 1;
+        ck_assert(!queue_fsm_takes_damaged(&k.fsm, buf_span(&k.cmd), PRIMARY_MS));
+        k.cmd.ptr[i] ^= 1;
+    }
+}
+END_TEST
+
 // ---- a primary ----
 
 START_TEST(a_frozen_queue_loses_only_what_is_acknowledged)
@@ -460,6 +489,8 @@ int main(void)
     tcase_add_loop_test(t, delayed_messages_keep_the_order_of_the_primary, 0, 2);
     tcase_add_test(t, ids_are_remembered_for_the_rest_of_their_window);
     tcase_add_test(t, a_pause_is_followed);
+    tcase_add_test(t, a_copy_reports_its_arrivals);
+    tcase_add_test(t, a_damaged_message_is_replayed_only_with_its_id_and_position_intact);
     tcase_add_test(t, a_frozen_queue_loses_only_what_is_acknowledged);
     tcase_add_loop_test(t, a_purge_reports_its_departures_or_that_they_are_too_many, 0, 2);
     tcase_add_test(t, a_message_is_sent_with_its_deadline_and_without_a_position_in_another_log);

@@ -1,0 +1,54 @@
+"""Copies of queues that keep messages, change their engine, or are damaged on the standby's disk."""
+import pytest
+
+from every_type import start
+from standby_sites import bodies, damage_log, own_pair
+from waiting import wait_until
+
+
+def test_kept_messages_stay_on_the_primary(pair):
+    def kept(site):
+        return site.broker.json("n1", "list_queues", "-p", site.vhost, "messages_kept")[0]["messages_kept"] or 0
+
+    pair.primary.ctl("set_policy", "keep", "q", '{"keep-for": "1h"}')
+    pair.primary.queue("q")
+    pair.primary.publish("", "q", *bodies(5))
+    pair.follow()
+    pair.primary.ctl("purge_queue", "q")
+    pair.primary.ctl("replay", "q", "--all", "--limit", "2")
+    assert "is a standby" in pair.standby.refusal("replay", "q", "--all")
+    pair.promote()
+    assert (kept(pair.primary), kept(pair.standby)) == (5, 0)
+    assert pair.standby.contents("q") == bodies(2)
+
+
+@pytest.mark.long
+def test_transient_messages_are_copied_once_their_queue_is_replicated(pair):
+    pair.primary.queue("q", "amq.topic", kind="classic")
+    pair.primary.api.publish("q", "transient", pair.primary.vhost)
+    pair.primary.publish("", "q", b"persistent")
+    pair.follow()
+    pair.primary.ctl("set_policy", "--apply-to", "classic_queues", "p", "q", '{"consensus-engine": "raft"}')
+    wait_until(lambda: pair.standby.counts() == {"q": 2})
+    pair.standby.catch_up()
+    pair.promote()
+    pair.standby.publish("amq.topic", "key", b"still bound")
+    assert pair.standby.contents("q") == [b"transient", b"persistent", b"still bound"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_message_that_is_damaged_on_the_standby_is_fetched_again(nodes):
+    with own_pair(1, nodes) as pair:
+        second, sent = pair.standby.broker, [b"first", b"precious", b"last"]
+        pair.primary.queue("q", kind="classic")
+        pair.primary.publish("", "q", *sent)
+        pair.follow()
+        home = second.json("n1", "list_queues", "-p", pair.standby.vhost, "node")[0]["node"].split("@")[0]
+        second.do("kill", home)
+        damage_log(second, home, b"precious")
+        start(second, home)
+        pair.standby.await_status(lambda row: "copied again" in str(row["notices"]), "the notice")
+        pair.standby.catch_up()
+        pair.promote()
+        assert pair.standby.contents("q") == sent
