@@ -3,6 +3,8 @@
 //
 // The attachment of the request is a series of questions, and that of the answer has a reply to each, in
 // order. With the field "settled" they are about stored offsets and retention, and otherwise about chunks.
+// With the field "idle" there are none, and the answer has the ids (u64) of the streams that are idle no
+// more.
 #pragma once
 #include "node/mgmt/standby/subject.h"
 #include "node/queue/stream_standby.h"
@@ -32,6 +34,7 @@ enum standby_stream_outcome {
     STANDBY_STREAM_LEADERLESS,
     STANDBY_STREAM_REWOUND,
     STANDBY_STREAM_DAMAGED,
+    STANDBY_STREAM_IDLE,  // The copy lacks nothing, and needs no question until the primary names it.
     STANDBY_STREAM_OUTCOMES,
 };
 
@@ -46,6 +49,14 @@ void standby_stream_question_put(struct buf *to, const struct standby_stream_que
 MUST_USE bool standby_stream_question_read(struct reader *r, struct standby_stream_question *out);
 void standby_stream_reply_put(struct buf *to, const struct standby_stream_reply *reply);
 MUST_USE bool standby_stream_reply_read(struct reader *r, struct standby_stream_reply *out);
+
+// standby_idle.c
+struct idle_streams;
+void *idle_streams_create(struct standby_source *link);
+void idle_streams_destroy(void *idle_streams);
+// Returns false while it is answering.
+bool idle_streams_add(struct idle_streams *all, uint64_t id, const struct stream_extent *extent);
+void idle_streams_answer(struct idle_streams *all, struct mgmt_request *r);
 
 extern const struct mgmt_subject mgmt_standby_stream_ops;    // standby_source.c
 extern const struct standby_subject standby_stream_subject;  // standby_copy.c

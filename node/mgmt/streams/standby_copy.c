@@ -17,6 +17,7 @@ enum {
 enum pass {
     PASS_NONE,
     PASS_LOCATE,        // Learns the positions that are not known.
+    PASS_CHECK_IDLE,    // Learns which idle streams have changed. The others skip the passes.
     PASS_READ_SETTLED,  // Reads and holds stored offsets, sequences and retention.
     PASS_CHUNKS,
     // A copy that is new in this round has missed PASS_READ_SETTLED. If that matters, it needs another round.
@@ -50,6 +51,7 @@ struct request {
 struct streams {
     struct standby_copy *link;
     struct map copies;
+    struct map idle;        // A set of ids on the primary.
     const enum pass *pass;  // The rest of this step, up to PASS_NONE.
     struct list line;       // The copies that wait for their turn in this pass.
     uint32_t questions_max;
@@ -187,10 +189,12 @@ static void take_reply(struct copy *c, struct request *r, const struct standby_s
     if (c->question.extent.epoch == 0 && reply->extent.epoch != 0) {
         note_extent(c, &reply->extent);
     }
-    c->round.has_read_settled |= pass == PASS_READ_SETTLED;
     switch (reply->outcome) {
     case STANDBY_STREAM_BATCH:
         take_batch(c, r, &reply->batch);
+        break;
+    case STANDBY_STREAM_IDLE:
+        map_put(&c->streams->idle, c->question.source, c->streams);
         break;
     case STANDBY_STREAM_POSTPONED:
         list_add_tail(&c->streams->line, &c->in_line);
@@ -251,7 +255,30 @@ static void on_answer(void *ctx, json_t *answer)
     proceed(s);
 }
 
+static void on_idle_checked(void *ctx, json_t *answer)
+{
+    struct streams *s = ctx;
+    struct reader changed = reader_of(json_attachment(answer));
+    while (reader_left(&changed) >= sizeof(uint64_t)) {
+        map_remove(&s->idle, reader_u64(&changed));
+    }
+    if (reader_left(&changed) > 0) {
+        standby_fail(s->link, "the primary's answer about streams is malformed");
+    }
+    json_decref(answer);
+    s->requests--;
+    proceed(s);
+}
+
 // ---- passes ----
+
+static void check_idle(struct streams *s)
+{
+    if (map_count(&s->idle) > 0 && !standby_has_failed(s->link)) {
+        s->requests++;
+        standby_ask(s->link, STANDBY_STREAMS_VERB, json_pack("{s:b}", "idle", true), on_idle_checked, s);
+    }
+}
 
 static void ask(struct streams *s)
 {
@@ -281,8 +308,10 @@ static struct copy *copy_of(struct streams *s, const struct standby_queue *q)
                            .question = {.name = span_of(c->name, q->name.len), .source = q->source}};
         memcpy(c->name, q->name.ptr, q->name.len);
         map_put(&s->copies, c->group, c);
+        map_remove(&s->idle, q->source);  // That was said of an earlier copy.
     }
     c->round.is_listed = true;
+    c->round.has_read_settled |= *s->pass == PASS_READ_SETTLED;
     return c;
 }
 
@@ -296,12 +325,16 @@ static bool takes_part(const struct copy *c, enum pass pass)
     case PASS_WRITE_SETTLED:
         return c->round.settled.len > 0;
     default:
-        return true;
+        return !map_get(&c->streams->idle, c->question.source);
     }
 }
 
 static void line_up(struct streams *s)
 {
+    if (*s->pass == PASS_CHECK_IDLE) {
+        check_idle(s);
+        return;
+    }
     uint32_t count, waiting = 0;
     const struct standby_queue *queues = standby_queues(s->link, &count);
     for (uint32_t i = 0; i < count; i++) {
@@ -358,13 +391,13 @@ static void run_step(struct streams *s, const enum pass *passes)
 
 static void before(void *streams)
 {
-    static const enum pass passes[] = {PASS_LOCATE, PASS_READ_SETTLED, PASS_NONE};
+    static const enum pass passes[] = {PASS_LOCATE, PASS_CHECK_IDLE, PASS_READ_SETTLED, PASS_NONE};
     run_step(streams, passes);
 }
 
 static void add(void *streams)
 {
-    static const enum pass passes[] = {PASS_LOCATE, PASS_CHUNKS, PASS_CHECK_NEW, PASS_NONE};
+    static const enum pass passes[] = {PASS_LOCATE, PASS_CHECK_IDLE, PASS_CHUNKS, PASS_CHECK_NEW, PASS_NONE};
     run_step(streams, passes);
 }
 
@@ -385,6 +418,7 @@ static void round_ended(void *streams, bool is_complete)
         if (c->round.is_listed) {
             memset(&c->round, 0, sizeof(c->round));
         } else {
+            map_remove(&s->idle, c->question.source);
             free(map_remove(&s->copies, c->group));
         }
     }
@@ -395,6 +429,7 @@ static void *create(struct standby_copy *link)
     struct streams *s = mem_alloc(sizeof(*s));
     *s = (struct streams){.link = link};
     map_init_keyed(&s->copies);
+    map_init_u64(&s->idle);
     list_init(&s->line);
     return s;
 }
@@ -408,6 +443,7 @@ static void destroy(void *streams)
         free(c);
     }
     map_deinit(&s->copies);
+    map_deinit(&s->idle);
     free(s);
 }
 
@@ -425,5 +461,7 @@ const struct standby_subject standby_stream_subject = {
     .steps = {[STANDBY_BEFORE] = before, [STANDBY_ADD] = add, [STANDBY_REMOVE] = settle},
     .round_ended = round_ended,
     .ops = &mgmt_standby_stream_ops,
+    .source_create = idle_streams_create,
+    .source_destroy = idle_streams_destroy,
     .census = census,
 };

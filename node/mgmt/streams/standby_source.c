@@ -15,6 +15,7 @@ struct part {
 struct answering {
     struct mgmt_request *request;
     struct stream_service *streams;
+    struct idle_streams *idle;
     bool is_settled;
     uint32_t count, measuring, next;
     struct buf replies;
@@ -46,11 +47,13 @@ static void add_reply(struct answering *a, struct standby_stream_reply reply)
 }
 
 // Storing an offset takes up an offset, so a stream with the same end has the same stored offsets.
-static bool is_current(const struct answering *a, const struct standby_stream_question *q)
+static bool has_settled(const struct standby_stream_question *q)
 {
-    if (a->is_settled) {
-        return q->position.settled_first == q->extent.first && q->position.settled_end == q->extent.end;
-    }
+    return q->position.settled_first == q->extent.first && q->position.settled_end == q->extent.end;
+}
+
+static bool has_chunks(const struct standby_stream_question *q)
+{
     return stream_position_covers(&q->position, &q->extent);
 }
 
@@ -69,9 +72,12 @@ static void reply_to_rest(struct answering *a)
         const struct standby_stream_question *q = &p->question;
         if (p->rc != RC_OK) {
             add_reply(a, (struct standby_stream_reply){.outcome = outcome_of(p->rc)});
-        } else if (is_current(a, q)) {
+        } else if (has_settled(q) && has_chunks(q) && idle_streams_add(a->idle, q->source, &q->extent)) {
+            add_reply(a, (struct standby_stream_reply){.outcome = STANDBY_STREAM_IDLE});
+        } else if (a->is_settled ? has_settled(q) : has_chunks(q)) {
             add_reply(a, (struct standby_stream_reply){.outcome = STANDBY_STREAM_CURRENT});
-        } else if (a->replies.len >= STANDBY_BATCH_BYTES || request_left_ms(a->request) == 0) {
+        } else if (a->replies.len >= STANDBY_BATCH_BYTES ||
+                   (a->next > 0 && request_left_ms(a->request) == 0)) {
             add_reply(a, (struct standby_stream_reply){.outcome = STANDBY_STREAM_POSTPONED});
         } else if (a->is_settled) {
             stream_standby_read_settled(a->streams, q->source, &q->extent, on_batch, a);
@@ -120,14 +126,20 @@ static void measure(void *ctx, const struct meta_result *barrier)
 
 static void read_streams(struct mgmt_request *r)
 {
-    struct broker_vhost *v = request_standby_source(r) ? request_vhost(r) : NULL;
+    const struct standby_source *link = request_standby_source(r);
+    struct broker_vhost *v = link ? request_vhost(r) : NULL;
     if (!v) {
+        return;
+    }
+    if (json_is_true(json_object_get(request_standby_fields(r), "idle"))) {
+        idle_streams_answer(standby_source_state(link), r);
         return;
     }
     struct answering *a = mem_alloc(sizeof(*a) + STANDBY_STREAM_QUESTIONS_MAX * sizeof(a->parts[0]));
     *a =
         (struct answering){.request = r,
                            .streams = stream_service_of(r->mgmt->queues),
+                           .idle = standby_source_state(link),
                            .is_settled = json_is_true(json_object_get(request_standby_fields(r), "settled"))};
     for (struct reader questions = reader_of(json_attachment(r->request)); reader_left(&questions) > 0;) {
         struct standby_stream_question q;
