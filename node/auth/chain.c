@@ -14,6 +14,7 @@
 #include "node/base/log.h"
 #include "node/base/units.h"
 #include "node/base/utf8.h"
+#include "node/broker/access/users.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -187,6 +188,21 @@ static void join_principals(struct login_attempt *l, struct principal *p)
     *p = both;
 }
 
+// Another cluster has chosen its name and password, and would get all that a second back end gives that name.
+static void refuse_copied_user(const struct login_attempt *l, struct auth_reply *reply)
+{
+    if (!backend_of(l->auth, l->step->authn)->reload) {
+        return;
+    }
+    const struct broker_user_info *stored =
+        broker_user_info(l->auth->config.broker, span_str(reply->principal.name));
+    if (stored && stored->is_copied) {
+        reply->verdict = AUTH_REFUSED;
+        snprintf(reply->reason, sizeof(reply->reason),
+                 "a standby has copied this user; set its password here");
+    }
+}
+
 bool auth_renews(const struct principal *user)
 {
     return user->backend->renews;
@@ -260,6 +276,9 @@ static enum login_result go_on(struct login_attempt *l, struct auth_reply *reply
     while (reply->verdict != AUTH_LATER) {
         l->hides_name |= reply->hides_name;
         const bool is_split = l->step->authn.backend != l->step->authz.backend;
+        if (reply->verdict == AUTH_ACCEPTED && is_split && !l->is_verified) {
+            refuse_copied_user(l, reply);
+        }
         if (reply->verdict == AUTH_ACCEPTED && (l->is_verified || !is_split)) {
             if (is_split) {
                 join_principals(l, &reply->principal);

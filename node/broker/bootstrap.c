@@ -9,7 +9,7 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
 {
     const uint32_t level = f->raises_level ? CLUSTER_LEVEL_OWN : 0;
     vhost_record_put(b, c, f->vhost, "Default virtual host", level);
-    user_record_put(c,
+    user_record_put(c, 0,
                     &(struct broker_user_info){.name = f->user,
                                                .password = broker_configured_password(b, f->password, level),
                                                .tags = f->tags,

@@ -261,7 +261,7 @@ void vhost_record_put(struct broker *b, struct meta_command *c, const char *name
 bool broker_leads_metadata(struct broker *b);
 void user_told(struct broker *b, struct span name, const struct meta_change *c);
 void users_deinit(struct broker *b);
-void user_record_put(struct meta_command *c, const struct broker_user_info *u);
+void user_record_put(struct meta_command *c, uint64_t replaced_version, const struct broker_user_info *u);
 // `exchange` is NULL unless it is a topic permission.
 void permission_told(struct broker_vhost *v, struct span user, const struct span *exchange, const struct meta_change *c);
 struct permission;

@@ -47,6 +47,7 @@ void link_record_told(struct broker *b, const struct meta_change *c)
                                       .definition = r->definition,
                                       .author = r->author,
                                       .is_author_external = r->is_author_external,
+                                      .is_copied = r->is_copied,
                                       .version = c->version};
         map_put_bytes(&b->links, key, l);
     } else {
@@ -133,6 +134,7 @@ static void add_put(struct broker *b, struct meta_command *c, const struct broke
     r.definition = record_text(l->definition);
     r.author = record_text(l->author);
     r.is_author_external = l->is_author_external;
+    r.is_copied = l->is_copied;
     const struct meta_path path = path_link(l);
     struct buf payload = {0};
     record_merge(&payload, record_find(b, &path), &r.base, RECORD_KNOWN_FIELDS);

@@ -17,7 +17,7 @@ struct broker_link {
     bool is_released;
     uint64_t epoch;
     const char *definition, *author;
-    bool is_author_external;
+    bool is_author_external, is_copied;
     uint64_t version;  // Of the record. 0 for one that does not exist yet.
 };
 

@@ -184,11 +184,13 @@ void broker_default_user_each(struct broker *b, struct span vhost, void (*each)(
     }
 }
 
-// A user that exists keeps its password and tags. The command fails if that has changed meanwhile.
+// A user that exists keeps its password and tags, unless it is a standby's copy. The command fails if that
+// has changed meanwhile.
 static void put_user(struct broker *b, struct meta_command *c, const char *vhost,
                      const struct config_default_user *d, uint32_t level)
 {
-    if (!broker_user_exists(b, span_str(d->name))) {
+    const struct broker_user_info *stored = broker_user_info(b, span_str(d->name));
+    if (!stored || stored->is_copied) {
         struct broker_user_info user = {.name = d->name,
                                         .password.algorithm = b->config.password_algorithm,
                                         .tags = (const char *const *)d->tags.items,
@@ -196,7 +198,8 @@ static void put_user(struct broker *b, struct meta_command *c, const char *vhost
         if (d->password) {
             user.password = broker_configured_password(b, d->password, level);
         }
-        user_record_put(c, &user);
+        const struct meta_path path = path_user(span_str(d->name));
+        user_record_put(c, record_version(b, &path), &user);
         vhost_parameters_disown(b, c, span_str(d->name));
     }
     const struct broker_permission permission = {

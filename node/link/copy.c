@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // A copied link runs here after a promotion, and must not get access that the primary does not have here. So
-// if one of its local ends is in another vhost, its author counts as external, and the end needs a password.
+// its records are marked, and its ends enforce that (link_end_config.is_copied).
 #include "node/link/copy.h"
 #include "node/base/mem.h"
+#include "node/base/percent.h"
 #include "node/broker/link_records.h"
 #include "node/broker/policies/parameters.h"
 #include "node/config/config.h"
@@ -43,50 +44,84 @@ static char *author_for_standby(struct broker *b, const char *author, bool is_ex
     return field_of(is_privileged ? "" : author);
 }
 
-// Gives a local end in the copied vhost the name that the vhost has here. False for one in another vhost.
-static bool adapt_uri(const struct copy_sink *s, json_t *text, bool is_local)
+struct adaptation {
+    const struct copy_sink *sink;
+    const char *notice;     // About an end that may fail here, or NULL.
+    bool names_this_vhost;  // An end is in another vhost of the primary, whose name the standby has.
+};
+
+// The credentials stay as they are written. A valid URI has no "@" behind them.
+static void move_to_vhost(json_t *text, const char *vhost)
+{
+    const char *authority = strstr(json_string_value(text), "//") + 2, *at = strrchr(authority, '@');
+    struct buf uri = {0};
+    buf_printf(&uri, "amqp://%.*s/", at ? (int)(at + 1 - authority) : 0, authority);
+    percent_encode(&uri, span_str(vhost), PERCENT_FORM);
+    json_string_setn(text, (const char *)uri.ptr, uri.len);
+    buf_deinit(&uri);
+}
+
+static void adapt_local(struct adaptation *a, json_t *text, struct span vhost)
+{
+    const bool has_name_here = span_equal(vhost, span_str(a->sink->scope.name));
+    if (!span_equal(vhost, a->sink->origin_vhost)) {
+        a->notice = "has a local end in another vhost, so it may have to be set again after a promotion";
+        a->names_this_vhost |= has_name_here;
+    } else if (!has_name_here) {
+        move_to_vhost(text, a->sink->scope.name);
+    }
+}
+
+// Only for the notice. An end judges the address that it connects to.
+static bool looks_like_loopback(const char *host)
+{
+    return strcmp(host, "localhost") == 0 || strcmp(host, "::1") == 0 ||
+           span_starts_with(span_str(host), "127.");
+}
+
+static void adapt_uri(struct adaptation *a, json_t *text, bool is_local)
 {
     struct link_uri uri;
-    struct buf scratch = {0};
-    bool is_confined = true;
+    struct buf why = {0};
     if (json_is_string(text) &&
-        link_uri_parse(span_of(json_string_value(text), json_string_length(text)), &uri, &scratch)) {
-        is_local |= !uri.host;
-        is_confined = !is_local || span_equal(link_uri_vhost(&uri), s->origin_vhost);
-        if (is_local && is_confined && !span_equal(s->origin_vhost, span_str(s->scope.name))) {
-            link_uri_put_local(&scratch, span_str(s->scope.name));
-            json_string_setn(text, (const char *)scratch.ptr, scratch.len);
+        link_uri_parse(span_of(json_string_value(text), json_string_length(text)), &uri, &why)) {
+        if (is_local || !uri.host) {
+            adapt_local(a, text, link_uri_vhost(&uri));
+        } else if (uri.certfile) {
+            a->notice = "presents a certificate, so set it again after a promotion";
+        } else if (looks_like_loopback(uri.host)) {
+            a->notice = "names a loopback address, so it may have to be set again after a promotion";
         }
         link_uri_deinit(&uri);
     }
-    buf_deinit(&scratch);
-    return is_confined;
+    buf_deinit(&why);
 }
 
-static bool adapt_end(const struct copy_sink *s, json_t *definition, const char *uri_key,
-                      const char *protocol_key)
+static void adapt_end(struct adaptation *a, json_t *definition, const char *uri_key, const char *protocol_key)
 {
     const char *protocol = json_string_value(json_object_get(definition, protocol_key));
     const bool is_local = protocol && strcmp(protocol, "local") == 0;
     json_t *uris = json_object_get(definition, uri_key);
-    bool is_confined = adapt_uri(s, uris, is_local);
+    adapt_uri(a, uris, is_local);
     for (size_t i = 0; i < json_array_size(uris); i++) {
-        is_confined &= adapt_uri(s, json_array_get(uris, i), is_local);
+        adapt_uri(a, json_array_get(uris, i), is_local);
     }
-    return is_confined;
 }
 
-// Returns false if it has taken away the author's access.
-static bool adapt(const struct copy_sink *s, json_t *definition, const char **author, bool *is_external)
+// Gives the local ends in the copied vhost the name that it has here. A link that would confuse two vhosts
+// loses its author's access. Returns a notice, or NULL.
+static const char *adapt(const struct copy_sink *s, json_t *definition, const char **author,
+                         bool *is_external)
 {
-    bool is_confined = adapt_end(s, definition, "uri", "protocol");
-    is_confined &= adapt_end(s, definition, "src-uri", "src-protocol");
-    is_confined &= adapt_end(s, definition, "dest-uri", "dest-protocol");
-    if (!is_confined) {
+    struct adaptation a = {.sink = s};
+    adapt_end(&a, definition, "uri", "protocol");
+    adapt_end(&a, definition, "src-uri", "src-protocol");
+    adapt_end(&a, definition, "dest-uri", "dest-protocol");
+    if (a.names_this_vhost) {
         *author = (*author)[0] != '\0' ? *author : "primary";
         *is_external = true;
     }
-    return is_confined;
+    return a.notice;
 }
 
 // ---- parameters: a ParameterRecord, under the component (str8) and the name ----
@@ -180,11 +215,22 @@ static bool parameter_check(struct span name, struct span value, struct buf *why
     return is_valid;
 }
 
+// One that was set here keeps its access while the primary has the same, as after failing back.
+static bool may_stay(struct broker *b, const struct broker_parameter *old,
+                     const struct broker_parameter *copy)
+{
+    const char *author =
+        old->is_copied ? old->author : author_for_standby(b, old->author, old->is_author_external);
+    return json_equal(old->value, copy->value) && strcmp(author, copy->author) == 0 &&
+           old->is_author_external == copy->is_author_external;
+}
+
 static enum copy_result parameter_put(struct copy_sink *s, struct span name, struct span value)
 {
     const struct parameter_name n = parameter_name_read(name);
     const struct broker_parameter *old = parameter_find(&s->scope, name);
     if (!old && broker_vhost_parameter_count(s->scope.vhost, n.component->name) >= LINKS_MAX) {
+        s->notice(s, span_str(n.text), "is not copied, because the vhost has too many");
         return COPY_WAITS;
     }
     Warren__ParameterRecord *r = copy_unpack(&warren__parameter_record__descriptor, value);
@@ -193,12 +239,13 @@ static enum copy_result parameter_put(struct copy_sink *s, struct span name, str
                                  .name = n.text,
                                  .value = json,
                                  .author = r->author,
-                                 .is_author_external = r->is_author_external};
-    if (!adapt(s, json, &p.author, &p.is_author_external)) {
-        s->notice(s, span_str(n.text), "has a local end in another vhost, so set it again after a promotion");
+                                 .is_author_external = r->is_author_external,
+                                 .is_copied = true};
+    const char *notice = adapt(s, json, &p.author, &p.is_author_external);
+    const bool is_same = old && may_stay(s->scope.broker, old, &p);
+    if (notice && (!is_same || old->is_copied)) {
+        s->notice(s, span_str(n.text), notice);
     }
-    const bool is_same = old && json_equal(old->value, json) && strcmp(old->author, p.author) == 0 &&
-                         old->is_author_external == p.is_author_external;
     if (!is_same) {
         broker_vhost_parameter_put(s->scope.broker, s->scope.name, &p, s->done, s);
     }
@@ -373,7 +420,8 @@ static void write_state(struct copy_sink *s, const char *key, const struct saved
                             .epoch = old ? old->epoch : 0,
                             .version = old ? old->version : 0,
                             .author = saved->record->author,
-                            .is_author_external = saved->record->is_author_external};
+                            .is_author_external = saved->record->is_author_external,
+                            .is_copied = true};
     adapt(s, saved->definition, &l.author, &l.is_author_external);
     json_t *stream = kind == &shovel_kind ? shovel_state_stream(saved->state) : NULL;
     if (json_integer_value(stream) != 0) {
@@ -392,10 +440,13 @@ static void write_state(struct copy_sink *s, const char *key, const struct saved
 static enum copy_result state_put(struct copy_sink *s, struct span name, struct span value)
 {
     char key[LINK_KEY_BYTES + 1];
+    struct saved saved = saved_read(name, value);
     if (!link_find(&s->scope, name, key) && broker_link_count(s->scope.broker) >= LINKS_MAX) {
+        s->notice(s, span_of(saved.id->name.data, saved.id->name.len),
+                  "is not copied, because this cluster has its limit of links");
+        saved_free(&saved);
         return COPY_WAITS;
     }
-    struct saved saved = saved_read(name, value);
     const char *component = copied_kind(saved.id->kind)->component;
     char *parameter = mem_strndup(saved.id->name.data, saved.id->name.len);
     const bool is_defined = !component || broker_vhost_parameter_find(s->scope.vhost, component, parameter);

@@ -100,8 +100,11 @@ struct link_end_config {
     // after they change, unless its URI has credentials. Unless the user is an administrator, a remote end
     // may not read files, or log in on a loopback address as a user that is confined to it.
     struct broker_caller definer;
-    const char *vhost;  // The link's, which may allow larger messages. Read only while opening; may be NULL.
-    bool confirms;      // Report the outcome of every publish.
+    // The link was defined in another cluster, so its definer counts only in a local end in `vhost`. Any
+    // other end has just the access that its URI would give a client on another host.
+    bool is_copied;
+    const char *vhost;    // The link's, which may allow larger messages. May be NULL.
+    bool confirms;        // Report the outcome of every publish.
     bool trusts_user_id;  // A local end does not compare the user-id property with an administrator's name.
     // A remote AMQP 0-9-1 end opens no channel, and carries a stream of bytes (node/session/standby_port.h).
     // Its pieces are the bodies of what is published and delivered. Nothing is confirmed or settled.

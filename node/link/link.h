@@ -54,6 +54,7 @@ struct link {
     // Every local declaration, consumer and publish must be checked for this user. The name is empty if an
     // operator defined the link. A user of an external back end has grants that allow nothing.
     struct broker_caller user;
+    bool is_copied;     // For link_end_config.
     uint64_t epoch;     // Rises with every change of the owner.
     void *run;          // The kind's own state.
     uint32_t uri_turn;  // For a kind that takes its URIs in turn. It lasts from one attempt to the next.

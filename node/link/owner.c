@@ -32,12 +32,12 @@ struct review {
     const struct broker_link *record;  // NULL if there is none.
     uint64_t now;
     bool may_run;  // On this node.
-    // The next five describe the link as it should be, and are only set if it is wanted.
+    // The next six describe the link as it should be, and are only set if it is wanted.
     json_t *definition;
     char *text;
     const struct broker_parameter *parameter;  // NULL for a link from the configuration file.
     const char *author;
-    bool is_author_external;
+    bool is_author_external, is_copied;
     bool is_changed;  // The record has another definition or author.
 };
 
@@ -62,9 +62,11 @@ static void make_plan(struct review *r)
     }
     r->author = r->parameter ? r->parameter->author : "";
     r->is_author_external = r->parameter && r->parameter->is_author_external;
-    r->is_changed = r->record && (strcmp(r->record->definition, r->text) != 0 ||
-                                  r->record->is_author_external != r->is_author_external ||
-                                  strcmp(r->record->author, r->author) != 0);
+    r->is_copied = r->parameter && r->parameter->is_copied;
+    r->is_changed =
+        r->record && (strcmp(r->record->definition, r->text) != 0 ||
+                      r->record->is_author_external != r->is_author_external ||
+                      r->record->is_copied != r->is_copied || strcmp(r->record->author, r->author) != 0);
 }
 
 // If the time has not come, the entry is due again when it has.
@@ -142,6 +144,7 @@ static void redefine(const struct review *r, bool drops_state)
         changed.definition = r->text;
         changed.author = r->author;
         changed.is_author_external = r->is_author_external;
+        changed.is_copied = r->is_copied;
         changed.epoch++;
         broker_link_put(r->links->broker, &changed, (struct broker_link_put){.drops_state = drops_state},
                         on_written, r->entry);
@@ -176,17 +179,17 @@ static void claim(const struct review *r)
         return;
     }
     const struct link_name *id = &e->pub.id;
-    struct broker_link claimed = r->record
-                                     ? *r->record
-                                     : (struct broker_link){.key = e->key,
-                                                            .kind = e->kind->name,
-                                                            .vhost = id->vhost,
-                                                            .upstream = id->upstream,
-                                                            .source = id->source,
-                                                            .name = id->name,
-                                                            .definition = r->text,
-                                                            .author = r->author,
-                                                            .is_author_external = r->is_author_external};
+    struct broker_link claimed = r->record ? *r->record
+                                           : (struct broker_link){.key = e->key,
+                                                                  .kind = e->kind->name,
+                                                                  .vhost = id->vhost,
+                                                                  .upstream = id->upstream,
+                                                                  .source = id->source,
+                                                                  .name = id->name,
+                                                                  .definition = r->text,
+                                                                  .author = r->author,
+                                                                  .is_author_external = r->is_author_external,
+                                                                  .is_copied = r->is_copied};
     claimed.node_id = s->config.node_id;
     claimed.incarnation = s->config.incarnation;
     claimed.is_released = false;

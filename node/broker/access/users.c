@@ -49,7 +49,8 @@ void user_told(struct broker *b, struct span name, const struct meta_change *c)
                                             .tags = (const char *const *)r->tags,
                                             .tags_count = (uint32_t)r->n_tags,
                                             .max_connections = record_limit_value(r->max_connections),
-                                            .max_channels = record_limit_value(r->max_channels)};
+                                            .max_channels = record_limit_value(r->max_channels),
+                                            .is_copied = r->copied_from.len > 0};
         map_put_bytes(&b->users, name, u);
     } else {
         map_remove_bytes(&b->users, name);
@@ -161,7 +162,7 @@ static uint32_t fill_record(Warren__UserRecord *r, Warren__Limit limits[2], cons
         if (u->password.algorithm != PASSWORD_SHA256) {
             r->hashing_algorithm = record_text(password_algorithm_name(u->password.algorithm));
         }
-        mask |= RECORD_FIELD(1) | RECORD_FIELD(3);
+        mask |= RECORD_FIELD(1) | RECORD_FIELD(3) | RECORD_FIELD(6);  // It is no standby's copy any more.
     }
     if (parts & USER_TAGS) {
         r->tags = (char **)(uintptr_t)u->tags;
@@ -179,14 +180,14 @@ static uint32_t fill_record(Warren__UserRecord *r, Warren__Limit limits[2], cons
     return mask;
 }
 
-void user_record_put(struct meta_command *c, const struct broker_user_info *u)
+void user_record_put(struct meta_command *c, uint64_t replaced_version, const struct broker_user_info *u)
 {
     Warren__UserRecord r;
     fill_record(&r, NULL, u, USER_PASSWORD | USER_TAGS);
     struct buf payload = {0};
     record_pack(&payload, &r.base);
     const struct meta_path path = path_user(span_str(u->name));
-    meta_put(c, &path, buf_span(&payload), META_IF_ABSENT, 0);
+    meta_put(c, &path, buf_span(&payload), replaced_version != 0 ? META_IF_VERSION : META_IF_ABSENT, replaced_version);
     buf_deinit(&payload);
 }
 

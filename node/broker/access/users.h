@@ -28,6 +28,7 @@ struct broker_user_info {
     const char *const *tags;
     uint32_t tags_count;
     int64_t max_connections, max_channels;  // Negative: no limit. BROKER_NO_LIMIT: none was set.
+    bool is_copied;  // By a standby, so its name earns it nothing here. It is only read.
 };
 const struct broker_user_info *broker_user_info(struct broker *b, struct span user);
 // The algorithm for new passwords.

@@ -70,10 +70,11 @@ static Warren__UserRecord *stored_user(struct broker *b, struct span name)
 
 enum ownership {
     USER_ABSENT,
-    USER_OWN,      // A copy that only this vhost uses.
-    USER_SHARED,   // A copy that other standbys of the same primary use too.
-    USER_LOCAL,    // It was made here, or has got more access here.
-    USER_FOREIGN,  // A copy whose password another primary sets.
+    USER_OWN,        // A copy that only this vhost uses.
+    USER_SHARED,     // A copy that other standbys of the same primary use too.
+    USER_LOCAL,      // It was made here, or has got more access here.
+    USER_LEFT_OVER,  // A copy from another primary, which no other vhost uses.
+    USER_FOREIGN,    // A copy whose password another primary sets.
 };
 
 static enum ownership ownership_of(const struct copy_sink *s, struct span name)
@@ -88,7 +89,7 @@ static enum ownership ownership_of(const struct copy_sink *s, struct span name)
     if (!is_copy) {
         return USER_LOCAL;
     }
-    enum ownership found = USER_OWN;
+    enum ownership found = has_same_origin ? USER_OWN : USER_LEFT_OVER;
     uint32_t pos = 0;
     for (const struct broker_vhost *v; (v = map_next(&s->scope.broker->vhosts, &pos, NULL, NULL));) {
         if (v == s->scope.vhost || !has_permission(v, name)) {
@@ -172,7 +173,7 @@ static enum copy_result user_put(struct copy_sink *s, struct span name, struct s
     }
     if (ownership == USER_FOREIGN) {
         s->notice(s, name, "was copied from another cluster, and gets no permissions in this vhost");
-        return COPY_DONE;
+        return COPY_WAITS;
     }
     if (ownership == USER_ABSENT && !vhost_parameters_can_disown(b, name)) {
         s->notice(
@@ -195,7 +196,8 @@ static enum copy_result user_put(struct copy_sink *s, struct span name, struct s
 
 static void user_remove(struct copy_sink *s, struct span name)
 {
-    if (has_permission(s->scope.vhost, name) && ownership_of(s, name) == USER_OWN) {
+    const enum ownership ownership = ownership_of(s, name);
+    if (has_permission(s->scope.vhost, name) && (ownership == USER_OWN || ownership == USER_LEFT_OVER)) {
         require_same_user(s, name);
         copy_record_remove(s, path_user(name));
         quota_delete_with_user(s->scope.broker, &s->command, name);
@@ -246,7 +248,7 @@ static enum copy_result quota_put(struct copy_sink *s, struct span name, struct 
     } else if (follows_primary(ownership)) {
         copy_record_remove(s, quota_path(name));
     }
-    return ownership == USER_ABSENT ? COPY_WAITS : COPY_DONE;
+    return follows_primary(ownership) || ownership == USER_LOCAL ? COPY_DONE : COPY_WAITS;
 }
 
 const struct copy_kind copy_user_quota_kind = {
@@ -277,24 +279,24 @@ static bool permission_check(struct span name, struct span value, struct buf *wh
     return is_valid;
 }
 
+static void permission_remove(struct copy_sink *s, struct span name)
+{
+    copy_record_remove(s, path_permission(span_str(s->scope.name), name));
+}
+
 static enum copy_result permission_put(struct copy_sink *s, struct span name, struct span value)
 {
     const enum ownership ownership = ownership_of(s, name);
-    if (ownership == USER_ABSENT) {
+    if (!follows_primary(ownership) && ownership != USER_LOCAL) {
+        permission_remove(s, name);
         return COPY_WAITS;
     }
-    if (ownership != USER_FOREIGN &&
-        copy_record_put(s, path_permission(span_str(s->scope.name), name), value)) {
+    if (copy_record_put(s, path_permission(span_str(s->scope.name), name), value)) {
         const struct meta_path user = path_user(name);
         meta_keep_while(&s->command, &user, false);
         require_same_user(s, name);
     }
     return COPY_DONE;
-}
-
-static void permission_remove(struct copy_sink *s, struct span name)
-{
-    copy_record_remove(s, path_permission(span_str(s->scope.name), name));
 }
 
 const struct copy_kind copy_permission_kind = {

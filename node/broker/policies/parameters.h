@@ -31,6 +31,7 @@ struct broker_parameter {
     // A stored user of that name is somebody else: the author is of another back end, or has been deleted.
     bool is_author_external;
     uint64_t version;  // Rises with every change.
+    bool is_copied;    // A standby has it from another cluster, so its author counts only in this vhost.
 };
 typedef void broker_parameter_fn(void *ctx, const struct broker_parameter *p);
 

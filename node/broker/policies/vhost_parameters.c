@@ -68,8 +68,8 @@ static struct parameter *parameter_create(struct span component, struct span nam
                                 .name = mem_strndup(name.ptr, name.len),
                                 .author = mem_strndup(r->author, strlen(r->author)),
                                 .value = value};
-        p->pub = (struct broker_parameter){p->component,          p->name,   value, p->author,
-                                           r->is_author_external, c->version};
+        p->pub = (struct broker_parameter){p->component,          p->name,    value,       p->author,
+                                           r->is_author_external, c->version, r->is_copied};
     }
     warren__parameter_record__free_unpacked(r, NULL);
     return p;
@@ -160,10 +160,11 @@ void broker_vhost_parameter_put(struct broker *b, const char *vhost, const struc
     r.json = record_text(json);
     r.author = record_text(p->author);
     r.is_author_external = p->is_author_external;
+    r.is_copied = p->is_copied;
     const struct record_edit edit = {.path = path_vhost_parameter(vhost, p->component, span_str(p->name)),
                                      .fields = &r.base,
                                      .needs = {path_vhost(span_str(vhost))},
-                                     .feature = FEATURE_LINK_PARAMETERS};
+                                     .feature = p->is_copied ? FEATURE_STANDBY : FEATURE_LINK_PARAMETERS};
     record_edit(b, &edit, done, ctx);
     free(json);
 }

@@ -68,9 +68,9 @@ static bool borrows_loopback_login(const struct link_end *end)
         is_confined |= uri->mechanisms[i] == LINK_ANONYMOUS || uri->mechanisms[i] == LINK_NO_SASL;
     }
     for (uint32_t i = 0; !is_confined && i < login->loopback_users_count; i++) {
-        is_confined =
-            strcmp(uri->user, login->loopback_users[i]) == 0 &&
-            (end->config.definer.grants || !span_equal(span_str(uri->user), end->config.definer.name));
+        is_confined = strcmp(uri->user, login->loopback_users[i]) == 0 &&
+                      (end->config.is_copied || end->config.definer.grants ||
+                       !span_equal(span_str(uri->user), end->config.definer.name));
     }
     return is_confined && !end_is_privileged(end);
 }
@@ -92,10 +92,10 @@ static void connect_next(struct end_socket *s, int error)
     while (s->addresses_tried < s->addresses.count) {
         const struct sockaddr_in6 *to = &s->addresses.addrs[s->addresses_tried++];
         if (is_loopback(to) && borrows_loopback_login(s->end)) {
-            end_fail(
-                s->end, REPLY_ACCESS_REFUSED,
-                "only an administrator's link may log in on a loopback address without credentials or as "
-                "one of loopback_users");
+            end_fail(s->end, REPLY_ACCESS_REFUSED,
+                     "%s log in on a loopback address without credentials or as one of loopback_users",
+                     s->end->config.is_copied ? END_IS_COPIED "it cannot"
+                                              : "only an administrator's link may");
             return;
         }
         const socklen_t len = to->sin6_family == AF_INET ? sizeof(struct sockaddr_in) : sizeof(*to);

@@ -129,6 +129,7 @@ void end_try_addresses(struct link_end *end, const struct sockaddr_in6 *addresse
 void end_give_up(struct link_end *end, const char *why);
 // Whether the user who defined the link is the operator or an administrator.
 bool end_is_privileged(const struct link_end *end);
+#define END_IS_COPIED "the link was copied from another cluster, so until its parameter is set again here "
 
 // Whether the bytes are an AMQP 1.0 message with a body, and with its sections in order.
 bool end_is_amqp10_message(struct span bytes);

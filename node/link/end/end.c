@@ -63,14 +63,38 @@ bool link_user_is_privileged(struct broker *b, struct broker_caller user)
     return is_administrator;
 }
 
-bool end_is_privileged(const struct link_end *end)
-{
-    return link_user_is_privileged(end->ends->shared->broker, end->config.definer);
-}
-
 static bool is_local(enum link_protocol protocol, const struct link_uri *uri)
 {
     return protocol == LINK_LOCAL || !uri->host;
+}
+
+static bool definer_counts(const struct link_end_config *c, const struct link_uri *uri)
+{
+    return !c->is_copied ||
+           (is_local(c->protocol, uri) && span_equal(link_uri_vhost(uri), span_str(c->vhost)));
+}
+
+bool end_is_privileged(const struct link_end *end)
+{
+    return definer_counts(&end->config, &end->uri) &&
+           link_user_is_privileged(end->ends->shared->broker, end->config.definer);
+}
+
+// A file of authorities gives no access, so a copied link may name one.
+static bool check_copied(const struct link_end_config *c, const struct link_uri *uri, struct buf *why)
+{
+    if (definer_counts(c, uri)) {
+        return true;
+    }
+    if (is_local(c->protocol, uri) && !uri->password) {
+        buf_printf(why, END_IS_COPIED "it needs a password for another vhost");
+        return false;
+    }
+    if (uri->certfile) {
+        buf_printf(why, END_IS_COPIED "it cannot present a certificate");
+        return false;
+    }
+    return true;
 }
 
 static const char *objection_to(struct broker *b, enum link_protocol protocol, const struct link_uri *uri,
@@ -356,7 +380,7 @@ struct link_end *link_end_open(struct link_ends *ends, const struct link_end_con
     end->message_bytes_max = broker_vhost_message_bytes_max(v, ends->config.message_bytes_max);
     end->ends = ends;
     end->config = *config;
-    end->config.vhost = NULL;
+    end->config.vhost = config->vhost ? mem_strndup(config->vhost, strlen(config->vhost)) : NULL;
     end->is_no_ack = config->is_standby;
     end->config.name = copy_of(config->name);
     end->config.definer = (struct broker_caller){.name = copy_of(config->definer.name),
@@ -484,6 +508,7 @@ static void end_free(struct link_end *end)
     }
     free((void *)end->config.uris);
     free((void *)end->config.name.ptr);
+    free((void *)end->config.vhost);
     free((void *)end->config.definer.name.ptr);
     free((void *)end->peer.cluster_name.ptr);
     free((void *)end->peer.server_properties.ptr);
@@ -516,7 +541,9 @@ static void try_next_uri(struct link_end *end, uint64_t now_ns)
     end->repeats_uri = false;
     buf_printf(&why, "a URI cannot be used: ");
     if (!read_uri(end->ends->shared->broker, c->protocol, c->uris[end->uris_tried++], c->definer, &uri,
-                  &why)) {
+                  &why) ||
+        !check_copied(c, &uri, &why)) {
+        link_uri_deinit(&uri);
         if (end->error.text[0] == '\0') {  // The failure of a valid URI says more, and is kept.
             put_error(end, buf_span(&why), &end->error);
         }

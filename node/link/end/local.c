@@ -37,6 +37,8 @@ static void login_done(struct session *session, enum login_result result)
         open_vhost(l);
     } else if (result == LOGIN_OK) {
         end_fail(l->end, REPLY_ACCESS_REFUSED, "the user of an external back end needs a URI with a host");
+    } else if (result == LOGIN_REFUSED_REMOTE && l->end->config.is_copied) {
+        end_fail(l->end, REPLY_ACCESS_REFUSED, END_IS_COPIED "it cannot log in as one of loopback_users");
     } else if (result != LOGIN_PENDING) {
         end_fail(l->end, REPLY_ACCESS_REFUSED, "the login was refused");
     }

@@ -317,6 +317,7 @@ void forwarder_start(struct forwarder *f, struct link *l, const struct forwarder
                                      .uris_count = f->upstream.uris_count,
                                      .name = buf_span(&name),
                                      .definer = l->user,
+                                     .is_copied = l->is_copied,
                                      .vhost = l->id.vhost,
                                      .callbacks = &callbacks,
                                      .ctx = f};

@@ -196,9 +196,15 @@ static bool widens(const struct planning *p, const json_t *upstream, const json_
             !json_is_true(json_object_get(upstream, "trust-user-id")));
 }
 
+static bool is_of_unknown_user(const struct broker_parameter *set, const struct broker_parameter *upstream)
+{
+    return set->is_author_external || (set->is_copied && !upstream->is_copied);
+}
+
 static bool is_of_other_user(const struct broker_parameter *set, const struct broker_parameter *upstream)
 {
-    return set->is_author_external || (set->author[0] != '\0' && strcmp(set->author, upstream->author) != 0);
+    return is_of_unknown_user(set, upstream) ||
+           (set->author[0] != '\0' && strcmp(set->author, upstream->author) != 0);
 }
 
 static void plan_link(void *ctx, const struct broker_parameter *upstream, const struct broker_parameter *set,
@@ -212,7 +218,7 @@ static void plan_link(void *ctx, const struct broker_parameter *upstream, const 
             json_object_del(p->plan->definition, "upstream");
         }
         if (member && is_of_other_user(set, upstream) && widens(p, upstream->value, member)) {
-            json_t *name = set->is_author_external ? NULL : json_string(set->author);
+            json_t *name = is_of_unknown_user(set, upstream) ? NULL : json_string(set->author);
             json_object_set_new(p->plan->definition, WIDENED_BY, name ? name : json_null());
         }
     }

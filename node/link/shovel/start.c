@@ -305,6 +305,7 @@ static struct link_end *open_end(struct shovel *s, const struct shovel_side *sid
                                                                            .name = buf_span(&s->shown_name),
                                                                            .vhost = s->link->id.vhost,
                                                                            .definer = s->link->user,
+                                                                           .is_copied = s->link->is_copied,
                                                                            .confirms = confirms,
                                                                            .trusts_user_id = true,
                                                                            .callbacks = callbacks,

@@ -10,6 +10,7 @@ enum { VALUE_BYTES_MAX = 32 << 10 };
 
 #define AUTHOR "defined_by"
 #define AUTHOR_IS_EXTERNAL "defined_by_external_user"
+#define IS_COPIED "defined_in_another_cluster"
 
 void entry_set_author(json_t *entry, const struct broker_parameter *p)
 {
@@ -18,6 +19,9 @@ void entry_set_author(json_t *entry, const struct broker_parameter *p)
     }
     if (p->is_author_external) {
         json_object_set_new(entry, AUTHOR_IS_EXTERNAL, json_true());
+    }
+    if (p->is_copied) {
+        json_object_set_new(entry, IS_COPIED, json_true());
     }
 }
 
@@ -61,7 +65,8 @@ static bool read_author(struct entry_put *put, json_t *entry, struct broker_para
     p->author = "";
     if (!put->request) {
         return entry_text(entry, AUTHOR, &p->author, &put->why) &&
-               entry_flag(entry, AUTHOR_IS_EXTERNAL, &p->is_author_external, &put->why);
+               entry_flag(entry, AUTHOR_IS_EXTERNAL, &p->is_author_external, &put->why) &&
+               entry_flag(entry, IS_COPIED, &p->is_copied, &put->why);
     }
     const struct principal *user = request_principal(put->request);
     if (user && !(user->grants && request_has_access(put->request, MGMT_ADMINISTRATOR))) {

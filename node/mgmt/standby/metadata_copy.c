@@ -4,6 +4,7 @@
 #include "node/base/cluster_time.h"
 #include "node/base/mem.h"
 #include "node/base/slice.h"
+#include "node/mgmt/standby/follower.h"
 #include "node/mgmt/standby/metadata_backlog.h"
 #include "node/mgmt/standby/node.h"
 #include "node/queue/queue_export.h"
@@ -169,7 +170,6 @@ static struct span keep_text(struct buf *storage, const json_t *text)
 static bool read_fields(struct copy *c)
 {
     struct copy_sink *sink = &c->backlog.sink;
-    sink->origin = keep_text(&c->origin, json_object_get(c->page, "cluster"));
     sink->origin_vhost = keep_text(&c->origin_vhost, json_object_get(c->page, "vhost"));
     const int64_t now_ms = json_integer_value(json_object_get(c->page, "now_ms"));
     if (now_ms <= 0 || now_ms > TIME_MAX_MS) {
@@ -177,8 +177,7 @@ static bool read_fields(struct copy *c)
     }
     const int64_t ahead_ms = standby_time_ms(standby_mgmt(c->link)) - now_ms;
     sink->ahead_ms = llabs(ahead_ms) < CLUSTER_TIME_STEP_MS ? 0 : ahead_ms;
-    return copy_is_text(sink->origin) && copy_is_text(sink->origin_vhost) &&
-           (is_last(c) || reader_left(&c->items) > 0);
+    return copy_is_text(sink->origin_vhost) && (is_last(c) || reader_left(&c->items) > 0);
 }
 
 static void on_page(void *copy, json_t *answer)
@@ -285,6 +284,9 @@ void *metadata_copy_create(struct standby_copy *link)
     *c = (struct copy){.link = link, .tap.changing = on_local_change};
     copy_tap_add(standby_mgmt(link)->broker, &c->tap);
     backlog_init(&c->backlog, link);
+    // It was recorded when the copy began, so the primary cannot pose as another one later.
+    buf_u64(&c->origin, link->follower->progress.fields.cluster);
+    c->backlog.sink.origin = buf_span(&c->origin);
     map_init_u64(&c->listed);
     return c;
 }

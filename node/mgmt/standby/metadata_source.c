@@ -5,7 +5,6 @@
 // The kinds are read one after the other, so a round may send a binding whose exchange it has already passed.
 // A note that was made after the round's mark is therefore sent again in the next round. That one has every
 // earlier change, in the order of the kinds.
-#include "consensus/peer/formation.h"
 #include "node/base/mem.h"
 #include "node/base/slice.h"
 #include "node/broker/watch.h"
@@ -291,10 +290,9 @@ static void answer_page(void *source, const struct broker_result *barrier)
         mgmt_fail(r, RC_STALE, EXIT_TEMPFAIL, "%s", s->failure);
         return;
     }
-    json_t *answer = json_pack("{s:i, s:o, s:o, s:I, s:b, s:b}", "exit", EXIT_OK, "cluster",
-                               json_base64(span_of(s->mgmt->config.cluster_id, CLUSTER_ID_BYTES)), "vhost",
-                               json_text(scope.name), "now_ms", (json_int_t)standby_time_ms(s->mgmt),
-                               "is_last", s->kind == METADATA_KINDS, "spoiled", s->is_spoiled);
+    json_t *answer = json_pack("{s:i, s:o, s:I, s:b, s:b}", "exit", EXIT_OK, "vhost", json_text(scope.name),
+                               "now_ms", (json_int_t)standby_time_ms(s->mgmt), "is_last",
+                               s->kind == METADATA_KINDS, "spoiled", s->is_spoiled);
     json_object_set_new(answer, "deleted", take_deleted(s));
     json_attach(answer, buf_span(&s->page));
     s->page.len = 0;
