@@ -190,16 +190,22 @@ int64_t mqtt_message_expires_at(const struct mqtt_message *m)
     return m->published_at_ms < INT64_MAX - lifetime_ms ? m->published_at_ms + lifetime_ms : INT64_MAX;
 }
 
+void mqtt_pin_put(struct buf *to, struct span vhost, const struct mqtt_retained_head *head)
+{
+    assert(head->parts_key.len == PARTS_KEY_BYTES);
+    struct mqtt_message bare = head->message;
+    bare.properties.len = 0;
+    put_retained_start(to, HEAD_VERSION, vhost, &bare);
+    buf_span_bytes(to, head->parts_key);
+    buf_u32(to, head->record_bytes);
+    buf_u32(to, head->payload_bytes);
+}
+
 void mqtt_retained_head_put(struct buf *to, struct span record, const struct mqtt_message *m,
                             struct span parts_key)
 {
-    assert(parts_key.len == PARTS_KEY_BYTES);
-    struct mqtt_message bare = *m;
-    bare.properties.len = 0;
-    put_retained_start(to, HEAD_VERSION, mqtt_record_vhost(record), &bare);
-    buf_span_bytes(to, parts_key);
-    buf_u32(to, (uint32_t)record.len);
-    buf_u32(to, (uint32_t)m->payload.len);
+    const struct mqtt_retained_head head = {*m, parts_key, (uint32_t)record.len, (uint32_t)m->payload.len};
+    mqtt_pin_put(to, mqtt_record_vhost(record), &head);
 }
 
 bool mqtt_retained_head_read(struct span payload, struct mqtt_retained_head *out)

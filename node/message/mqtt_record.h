@@ -32,6 +32,8 @@ enum {
     MQTT_LEFTOVER_WAYS = 3,  // Bit n: its queue for QoS n may hold messages of a subscription that has ended.
     MQTT_HAS_ONE_WAY = 4,    // No message is in both of its queues.
     MQTT_LACKS_FLIGHTS = 8,  // A connection has ended without storing what it had sent at QoS 1.
+    MQTT_ENDED_PASSIVE = 64,  // Its last connection ended when its queues took no acknowledgements.
+    MQTT_HAS_UNSENT = 128,    // What waits at QoS 0 has not been sent, although a promotion has marked it.
 };
 MUST_USE bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out);
 void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r);
@@ -100,6 +102,7 @@ struct mqtt_retained_head {
     struct span parts_key;                 // Empty if there are none.
     uint32_t record_bytes, payload_bytes;  // Of the whole.
 };
+void mqtt_pin_put(struct buf *to, struct span vhost, const struct mqtt_retained_head *head);  // It has parts.
 // `m` is what `record` holds.
 void mqtt_retained_head_put(struct buf *to, struct span record, const struct mqtt_message *m,
                             struct span parts_key);

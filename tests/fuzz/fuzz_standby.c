@@ -103,8 +103,10 @@ static void put_object(uint32_t kind, struct buf *name, struct buf *value)
 {
     static uint8_t ttl[] = "\013message-ttlI\0\0\0\5";
     const ProtobufCBinaryData table = {sizeof(ttl) - 1, ttl};
-    static const char *const names[METADATA_KINDS] = {"",  "",  "policy:p", "u",         "u", "x",   "\1ux",
-                                                      "u", "q", "\1x\1\1q", "\6shovels", "",  "a/b", "c"};
+    static const char *const names[METADATA_KINDS] = {
+        "",          "",     "policy:p", "u", "u",
+        "x",         "\1ux", "u",        "q", "\1x\1\1q",
+        "\6shovels", "",     "a/b",      "c", "0123456789abcdef0123456789abcdef"};
     const void *const records[METADATA_KINDS] = {
         RECORD(VhostRecord, vhost_record, .default_queue_type = "quorum", .compatibility = 4),
         RECORD(QuotaRecord, quota_record, .max_bytes = RECORD(Limit, limit, .value = 5)),

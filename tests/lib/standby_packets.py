@@ -5,6 +5,8 @@ import socket
 import struct
 import threading
 
+import pytest
+
 from mqtt_raw import Mqtt
 from shovels import ShovelSite
 from standby_sites import Line, Pair, StandbySite, numbers
@@ -12,6 +14,8 @@ from stream_client import StreamClient
 from waiting import wait_until
 
 BODY_FRAME = 3
+ON_ONE_AND_THREE_NODES = pytest.mark.parametrize(
+    "nodes", [1, pytest.param(3, marks=pytest.mark.long)], ids=["one_node", "three_nodes"], indirect=True)
 
 
 def crc_of_byte(value):

@@ -6,7 +6,7 @@
 // lists every object. Later ones have those that changed, unless a kind had too many changes and is listed
 // again. The standby keeps what it cannot apply yet, so a round that does not complete is not sent twice.
 //
-// A page is the attachment of an answer. That also has the primary's "cluster", "vhost" and "now_ms", whether
+// A page is the attachment of an answer. That also has the primary's "vhost" and "now_ms", whether
 // it "is_last", and, if the round must not complete, "spoiled".
 #pragma once
 #include "node/broker/copy/copy.h"
@@ -22,7 +22,7 @@ json_t *standby_missing_plugins(struct mgmt *m, struct broker_vhost *v);
 #define METADATA_VERB "standby_read_metadata"
 
 // The numbers of the kinds are sent. An object depends only on objects of earlier kinds.
-enum { METADATA_QUEUES = 8, METADATA_KINDS = 14 };
+enum { METADATA_QUEUES = 8, METADATA_KINDS = 15 };
 const struct copy_kind *metadata_kind(uint32_t kind);
 bool metadata_is_of_users(uint32_t kind);  // A request with "wants_users" has these kinds listed again.
 // Its `vhost` is NULL if there is none.

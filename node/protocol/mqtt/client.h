@@ -78,6 +78,7 @@ struct mqtt_source {
     uint64_t untaken_bytes;            // Of deliveries that the socket has not taken.
     uint32_t unsettled;                // Deliveries that have had their turn and are not settled.
     enum mqtt_way way : 8;
+    uint64_t position;       // The highest that it has delivered.
     bool has_had_new;        // A message that was not redelivered.
     struct queue_wait wait;  // For what `state` says.
     struct buf shared_filter;
@@ -203,6 +204,7 @@ struct mqtt_client {
         own_aliases;  // Topic -> the alias that the client has been given for it, as a number in the pointer.
     uint32_t own_aliases_max;
     uint16_t last_id;
+    bool has_unsent_copies;       // As MQTT_HAS_UNSENT.
     bool has_stale_flights;       // The inherited ones are not from the end of their connection.
     bool has_releases;            // A flight may be ready for its PUBREL.
     bool has_untaken;             // A source may have `untaken_bytes`.

@@ -1,21 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
-// The name of a copy is its client id or its topic, and the value is its record. It is checked and adapted
-// as a record of a backup is.
+// The name of a copy is its client id, its topic or the key of its parts, and the value is its record. It is
+// checked and adapted as a record of a backup is.
 #include "node/protocol/mqtt/copy.h"
 #include "metastore/result_text.h"
 #include "node/base/slice.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/retained_index.h"
 #include <stdio.h>
 
 enum { LISTED_TOPICS_MAX = 64, COMMAND_RECORDS_MAX = 512, COMMAND_BYTES = 256 << 10 };
 
-static bool is_change_of(const struct copy_scope *s, const struct meta_change *c, enum mqtt_record_kind kind)
+static bool is_change_beside(const struct copy_scope *s, const struct meta_change *c, struct meta_path own)
 {
-    const struct mqtt_key any = {0};
-    const struct meta_path own = mqtt_store_path(kind, &any);
     return c->path->depth == own.depth && span_equal(c->path->names[0], own.names[0]) &&
            span_equal(c->path->names[1], own.names[1]) &&
            span_equal(mqtt_record_vhost(c->payload), span_str(s->name));
+}
+
+static bool is_change_of(const struct copy_scope *s, const struct meta_change *c, enum mqtt_record_kind kind)
+{
+    const struct mqtt_key any = {0};
+    return is_change_beside(s, c, mqtt_store_path(kind, &any));
 }
 
 static bool is_name(struct span name)
@@ -24,13 +29,18 @@ static bool is_name(struct span name)
 }
 
 // Appends the record with its times on this cluster's scale.
+static void put_adapted_as(const struct copy_sink *s, struct span vhost, enum mqtt_record_kind kind,
+                           struct span record, struct buf *to)
+{
+    const int64_t now_ms = mqtt_time_ms(s->scope.service);
+    const struct mqtt_batch batch = {.vhost = vhost, .kind = kind, .saved_at_ms = now_ms - s->ahead_ms};
+    mqtt_batch_restore(&batch, record, now_ms, to);
+}
+
 static void put_adapted(const struct copy_sink *s, enum mqtt_record_kind kind, struct span record,
                         struct buf *to)
 {
-    const int64_t now_ms = mqtt_time_ms(s->scope.service);
-    const struct mqtt_batch batch = {
-        .vhost = span_str(s->scope.name), .kind = kind, .saved_at_ms = now_ms - s->ahead_ms};
-    mqtt_batch_restore(&batch, record, now_ms, to);
+    put_adapted_as(s, span_str(s->scope.name), kind, record, to);
 }
 
 // ---- sessions ----
@@ -83,15 +93,34 @@ static bool session_check(struct span name, struct span value, struct buf *why)
            span_equal(r.client_id, name);
 }
 
-// A pin could name the parts of any vhost's message. Without it, the topic's present message is sent.
+// The primary's key could name the parts of any vhost's message here.
+static struct mqtt_key local_parts_key(const struct copy_sink *s, struct span key)
+{
+    return mqtt_key_for(span_str(s->scope.name), key);
+}
+
+static void put_pin(const struct copy_sink *s, struct span stored, struct mqtt_retained_head head,
+                    struct buf *to)
+{
+    const struct span vhost = span_str(s->scope.name);
+    const struct mqtt_key key = local_parts_key(s, head.parts_key);
+    head.parts_key = mqtt_key_span(&key);
+    head.record_bytes = (uint32_t)(head.record_bytes + vhost.len - mqtt_record_vhost(stored).len);
+    mqtt_pin_put(to, vhost, &head);
+}
+
 static void put_outbox(const struct copy_sink *s, struct span stored, struct buf *to)
 {
     struct buf record = {0};
     struct reader r = reader_of(stored);
     for (struct mqtt_owed owed; mqtt_owed_next(&r, &owed);) {
         record.len = 0;
-        if (mqtt_record_is_valid(MQTT_RETAINED, owed.record)) {
-            put_adapted(s, MQTT_RETAINED, owed.record, &record);
+        struct mqtt_retained_head head;
+        if (mqtt_owed_pins(&owed, &head) && head.record_bytes <= MQTT_VARINT_MAX) {
+            put_pin(s, owed.record, head, &record);
+        } else if (mqtt_record_is_valid(MQTT_RETAINED, owed.record)) {
+            // Nothing reads the vhost of such a record, and a longer name might not fit.
+            put_adapted_as(s, span_str(""), MQTT_RETAINED, owed.record, &record);
         }
         owed.record = record.len <= MQTT_OWED_BYTES_MAX ? buf_span(&record) : span_str("");
         mqtt_owed_put(to, &owed);
@@ -275,6 +304,86 @@ static const struct copy_kind retained_kind = {
     .remove = retained_remove,
 };
 
+// ---- the large messages that sessions have pinned (retained_pins.c) ----
+// They follow the sessions, and go by themselves with their last pin.
+
+static bool pinned_is_name(struct span name)
+{
+    return name.len == sizeof(struct mqtt_key);
+}
+
+// Every pin is completed by a write of the record above the parts.
+static bool pinned_name_of(const struct copy_scope *s, const struct meta_change *c, struct buf *name)
+{
+    const struct mqtt_key any = {0};
+    if (c->is_deleted || !is_change_beside(s, c, retained_parts_path(&any))) {
+        return false;
+    }
+    buf_span_bytes(name, c->path->names[c->path->depth - 1]);
+    return true;
+}
+
+static bool pinned_list(const struct copy_scope *s, struct copy_cursor *at, struct buf *names)
+{
+    (void)at;
+    const struct mqtt_service *service = s->service;
+    const struct mqtt_vhost_records *v = map_get_bytes(&service->store.vhosts, span_str(s->name));
+    struct span key;
+    for (uint32_t pos = 0; v && map_next(&v->pins, &pos, NULL, &key);) {
+        buf_str32(names, key);
+    }
+    return false;
+}
+
+static void pinned_fetch(const struct copy_scope *s, struct span name, copy_fetched_fn *done, void *ctx)
+{
+    const struct mqtt_retained_head head = {
+        .parts_key = name, .record_bytes = retained_pinned_bytes(s->service, span_str(s->name), name)};
+    if (head.record_bytes == 0) {
+        done(ctx, NULL);
+        return;
+    }
+    struct fetch *f = mem_alloc(sizeof(*f));
+    *f = (struct fetch){.service = s->service, .done = done, .ctx = ctx};
+    f->page = mqtt_page_read_pinned(s->service, &head, &(struct mqtt_page_query){.ready = on_page, .ctx = f});
+}
+
+static bool pinned_check(struct span name, struct span value, struct buf *why)
+{
+    (void)name;
+    (void)why;
+    return mqtt_record_is_valid(MQTT_RETAINED, value);
+}
+
+// If its session is not here yet, both have changed after the cut, and the next round has them again.
+static enum copy_result pinned_put(struct copy_sink *s, struct span name, struct span value)
+{
+    const struct mqtt_key key = local_parts_key(s, name);
+    struct retained_index *index = retained_lock(s->scope.service);
+    const struct retained_parts *parts = map_get_bytes(&index->parts, mqtt_key_span(&key));
+    const bool exists = parts && parts->is_complete;
+    retained_unlock(index);
+    if (exists || !retained_is_pinned(s->scope.service, span_str(s->scope.name), &key)) {
+        return COPY_DONE;
+    }
+    struct buf record = {0};
+    put_adapted(s, MQTT_RETAINED, value, &record);
+    mqtt_retained_restore_pinned(s->scope.service, buf_span(&record), mqtt_key_span(&key), on_large_stored,
+                                 s);
+    buf_deinit(&record);
+    return COPY_STARTED;
+}
+
+static const struct copy_kind pinned_kind = {
+    .title = "unacknowledged MQTT message",
+    .name_of = pinned_name_of,
+    .list = pinned_list,
+    .fetch = pinned_fetch,
+    .is_name = pinned_is_name,
+    .check = pinned_check,
+    .put = pinned_put,
+};
+
 // ---- promotion ----
 
 static bool has_records(const void *s, struct span vhost)
@@ -300,9 +409,13 @@ static void add_promoted(struct promotion *p, const struct mqtt_record *record)
     }
     if (r.offline_since_ms == 0) {
         r.offline_since_ms = mqtt_time_ms(p->service);
+        r.flags |= MQTT_LACKS_FLIGHTS;
     }
+    r.flags &= (uint8_t)~MQTT_HAS_UNSENT;
     if (p->is_forced) {
-        r.will.len = r.receipts.len = r.flights.len = 0;
+        r.will.len = r.receipts.len = 0;
+    } else if (!(r.flags & (MQTT_LACKS_FLIGHTS | MQTT_ENDED_PASSIVE))) {
+        r.flags |= MQTT_HAS_UNSENT;
     }
     struct buf payload = {0};
     mqtt_session_record_put(&payload, &r);
@@ -354,8 +467,10 @@ static void promote_more(void *ctx, const struct meta_result *last)
     slice_start("promoting MQTT sessions", promote_next, submit_promoted, p);
 }
 
-// Sessions that were connected are offline from now on. After a forced promotion, packet ids may be ahead of
-// the queues, so they are dropped, as are the wills.
+// Sessions that were connected are offline from now on, as if they had lost their node. After a forced
+// promotion, a publisher's packet ids may be ahead of the queues, so they are dropped, as are the wills.
+// Those of deliveries stay: each names its message, and a client would drop a new one with an id that it
+// still holds.
 static void promote(void *s, struct span vhost, bool is_forced, mqtt_done_fn *done, void *ctx)
 {
     struct promotion *p = mem_alloc(sizeof(*p));
@@ -364,5 +479,5 @@ static void promote(void *s, struct span vhost, bool is_forced, mqtt_done_fn *do
     promote_more(p, &(struct meta_result){.rc = RC_OK});
 }
 
-static const struct copy_kind *const kinds[] = {&retained_kind, &session_kind};
+static const struct copy_kind *const kinds[] = {&retained_kind, &session_kind, &pinned_kind};
 const struct copy_protocol mqtt_copy = {.kinds = kinds, .has_records = has_records, .promote = promote};

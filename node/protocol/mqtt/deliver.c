@@ -333,6 +333,12 @@ static bool is_redelivered(const struct queue_message *m)
            (m->was_delivered && !message_was_delivered(message_headers_of(m->header)));
 }
 
+static bool is_unsent_copy(const struct mqtt_source *source, const struct queue_message *m)
+{
+    return source->client->has_unsent_copies && source->way != MQTT_BY_SHARED_QUEUE &&
+           m->position > source->position;
+}
+
 // Returns false if the outbox keeps the message for later. A repetition that the client does not get has no
 // place in the order.
 static bool takes_turn(const struct mqtt_origin *origin, const struct queue_message *stored, bool is_dropped)
@@ -367,7 +373,8 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
     struct mqtt_message m;
     struct wish w = {0};
     const bool is_readable = mqtt_read_delivered(c->service, &parts, &m);
-    bool is_dropped = origin.is_redelivered;
+    const bool is_marked = origin.is_redelivered;
+    bool is_dropped = is_marked;
     if (is_readable) {
         const bool may_be_handed_over = source->shared && m.qos == 2;
         origin.fingerprint = c->is_lasting || may_be_handed_over ? fingerprint_of(source, &m) : 0;
@@ -376,13 +383,17 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
         if (!may_be_handed_over || !mqtt_handover_is_taken(&origin)) {
             w = wish_for(source, stored, &m);
         }
-        is_dropped = !follow_earlier_flight(c, &origin, &w) || (origin.is_redelivered && qos_of(&m, &w) == 0);
+        is_dropped = !follow_earlier_flight(c, &origin, &w);
+        if (!is_dropped && origin.is_redelivered && qos_of(&m, &w) == 0) {
+            is_dropped = origin.is_redelivered = !is_unsent_copy(source, stored);
+        }
     }
     if (!takes_turn(&origin, stored, is_dropped)) {
         return;
     }
     source->unsettled++;
-    source->has_had_new |= !origin.is_redelivered;
+    source->has_had_new |= !is_marked;
+    source->position = max_u64(source->position, stored->position);
     if (!is_readable) {
         c->service->counters[MQTT_COUNT_DROPPED]++;
         mqtt_settle(&origin, QUEUE_DISCARD);

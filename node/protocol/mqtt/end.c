@@ -5,6 +5,7 @@
 // The client's last messages reach their queues first. So they come before its will and before the messages
 // of the next connection, and the record says truly which QoS 2 messages have been routed.
 #include "node/base/log.h"
+#include "node/broker/vhost_state.h"
 #include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
 
@@ -97,6 +98,10 @@ static bool is_drained(struct mqtt_client *c)
     }
     if (c->ending_sources == 0 && (!c->publisher || publisher_unconfirmed(c->publisher) == 0)) {
         return true;
+    }
+    const struct broker_vhost *v = broker_vhost_find(c->service->shared->broker, c->session.vhost_name);
+    if (broker_vhost_status(v).state == VHOST_FROZEN) {
+        return true;  // No queue confirms any more, and the standby's last round needs the record.
     }
     const bool keeps_receipts = c->is_lasting && c->expiry_s > 0 && c->successor != MQTT_SUCCESSOR_HAS_BEGUN;
     const uint64_t limit_ms = keeps_receipts && mqtt_has_unconfirmed_receipt(c) ? DRAIN_QOS2_MS : DRAIN_MS;

@@ -92,6 +92,7 @@ static inline const struct mqtt_key *retained_parts_key(const struct retained_en
 struct mqtt_key retained_copy_key(struct span vhost, struct span topic, uint64_t version,
                                   int64_t published_at_ms);
 bool retained_is_pinned(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *key);
+uint32_t retained_pinned_bytes(const struct mqtt_service *s, struct span vhost, struct span key);  // Or 0.
 
 // ---- paths in the metadata store: they point into their arguments ----
 

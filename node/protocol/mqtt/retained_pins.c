@@ -82,10 +82,16 @@ void mqtt_pins_count(struct mqtt_service *s, struct mqtt_vhost_records *v, struc
     }
 }
 
-bool retained_is_pinned(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *key)
+uint32_t retained_pinned_bytes(const struct mqtt_service *s, struct span vhost, struct span key)
 {
     const struct mqtt_vhost_records *v = map_get_bytes(&s->store.vhosts, vhost);
-    return v && map_get_bytes(&v->pins, mqtt_key_span(key));
+    const struct pin *pin = v ? map_get_bytes(&v->pins, key) : NULL;
+    return pin ? pin->bytes : 0;
+}
+
+bool retained_is_pinned(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *key)
+{
+    return retained_pinned_bytes(s, vhost, mqtt_key_span(key)) > 0;
 }
 
 bool mqtt_has_pins(const struct mqtt_service *s)

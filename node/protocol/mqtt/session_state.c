@@ -166,6 +166,9 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
             record.flags |= MQTT_LACKS_FLIGHTS;
         }
     }
+    if (record.offline_since_ms != 0 && mqtt_vhost_is_passive(c->service, c->session.vhost_name)) {
+        record.flags |= MQTT_ENDED_PASSIVE;
+    }
     record.will = c->is_lasting && change.will.len == 0 ? buf_span(&c->will) : span_str("");
     record.expiry_s = c->expiry_s;
     change.record = &record;

@@ -183,6 +183,7 @@ static void load(struct mqtt_client *c)
     mqtt_receipts_load(c, record.receipts);
     mqtt_flights_load(c, record.flights);
     c->leftover_ways = record.flags & MQTT_LEFTOVER_WAYS;
+    c->has_unsent_copies = (record.flags & MQTT_HAS_UNSENT) && !(record.flags & MQTT_LACKS_FLIGHTS);
     mqtt_outbox_load(c, record.outbox);
     if ((record.flags & MQTT_LACKS_FLIGHTS) && mqtt_routes_one_way(c->service)) {
         mqtt_resend_add_unstored(c);

@@ -7,9 +7,10 @@ import pytest
 
 from federation import EVERYTHING
 from http_api import Api, path
-from standby_packets import PacketPair, Side
+from standby_packets import ON_ONE_AND_THREE_NODES, PacketPair, Side
 from waiting import wait_until
 
+pytestmark = ON_ONE_AND_THREE_NODES
 LISTINGS = [("list_exchanges", "name", "type", "durable", "auto_delete", "internal", "arguments"),
             ("list_queues", "name", "type", "auto_delete", "arguments", "policy", "operator_policy"),
             ("list_bindings",), ("list_policies",), ("list_operator_policies",), ("list_permissions",),

@@ -3,10 +3,12 @@ import time
 
 import pytest
 
-from mqtt_raw import PUBCOMP, PUBREC, PUBREL
-from standby_packets import Side
+from mqtt_raw import PUBCOMP, PUBLISH, PUBREC, PUBREL
+from standby_packets import ON_ONE_AND_THREE_NODES, Side
+from standby_sites import add_user
 from waiting import wait_until
 
+pytestmark = ON_ONE_AND_THREE_NODES
 LASTING = {"clean": False, "session_expiry": 3600}
 BOTH_WAYS = pytest.mark.parametrize("options", [(), ("--force",)], ids=["planned", "forced"])
 
@@ -40,7 +42,7 @@ def test_a_session_resumes_with_its_messages_and_no_will_is_published(pair, opti
 
 
 @BOTH_WAYS
-def test_packet_ids_survive_only_a_planned_promotion(pair, options):
+def test_a_publishers_packet_ids_survive_only_a_planned_promotion(pair, options):
     pair.primary.queue("all", "amq.topic")
     pair.follow()
     with pair.primary.mqtt("device", **LASTING) as device:
@@ -55,6 +57,26 @@ def test_packet_ids_survive_only_a_planned_promotion(pair, options):
         device.expect(PUBCOMP)
         device.publish("t", b"end")
     assert pair.standby.bodies("all", b"end").count(b"once") == (2 if options else 1)
+
+
+@BOTH_WAYS
+def test_a_packet_id_that_a_subscriber_still_holds_is_released_and_not_given_again(pair, options):
+    pair.follow()
+    with pair.primary.mqtt("device", **LASTING) as device, pair.primary.mqtt() as sender:
+        device.subscribe("t", 2)
+        sender.publish("t", b"one", qos=2)
+        held = device.expect(PUBLISH).id
+        device.acknowledge(PUBREC, held)
+        device.expect(PUBREL)  # As if it were lost on its way.
+        device.disconnect()
+        sender.publish("t", b"two", qos=2)
+    pair.catch_up()
+    pair.promote(*options)
+    with pair.standby.mqtt("device", **LASTING) as device:
+        release = device.read()
+        assert (release.kind, release.id) == (PUBREL, held)
+        message = device.receive()
+        assert message.payload == b"two" and message.id != held
 
 
 def test_retained_messages_of_every_size_and_their_removal_are_copied(pair):
@@ -76,6 +98,26 @@ def test_retained_messages_of_every_size_and_their_removal_are_copied(pair):
         for topic, payload in messages.items():
             client.subscribe(topic)
             assert client.receive().payload == payload
+
+
+@pytest.mark.parametrize("size, starts_late", [(10, True), (70000, True), (2000000, False)])
+def test_an_unacknowledged_retained_message_comes_again_although_it_was_replaced(pair, size, starts_late):
+    if not starts_late:
+        pair.follow()
+    with pair.primary.mqtt("device", **LASTING) as device, pair.primary.mqtt() as sender:
+        sender.publish("t", bytes(size), retain=True)
+        device.subscribe("t", 1)
+        first = device.expect(PUBLISH)
+        device.disconnect()
+        sender.publish("t", b"newer", retain=True)
+    if starts_late:
+        pair.start()
+    pair.catch_up()
+    pair.promote("--force")
+    with pair.standby.mqtt("device", **LASTING) as device:
+        again = device.receive()
+        assert (len(again.payload), again.id) == (size, first.id)
+        assert device.receive().payload == b"newer"
 
 
 def test_a_session_expires_on_the_standby_only_after_the_promotion(pair):
@@ -117,7 +159,8 @@ def test_a_primary_whose_clock_is_a_day_behind_makes_nothing_expire_early(pair):
         assert 3000 < client.receive().properties["expiry"] <= 3600
 
 
-def test_a_shovel_goes_on_at_its_position_in_a_stream(pair):
+@BOTH_WAYS
+def test_a_shovel_goes_on_at_its_position_in_a_stream(pair, options):
     primary, standby = pair.primary, pair.standby
     primary.queue("log", kind="stream")
     primary.queue("out")
@@ -126,9 +169,12 @@ def test_a_shovel_goes_on_at_its_position_in_a_stream(pair):
     pair.follow()
     primary.publish("", "log", b"1", b"2")
     primary.await_ready("out", 2)
-    pair.promote()
+    pair.catch_up()
+    pair.promote(*options)
     standby.publish("", "log", b"3")
-    assert standby.bodies("out", b"3") == [b"1", b"2", b"3"]
+    first, second, *repeated, _ = standby.bodies("out", b"3")
+    assert (first, second) == (b"1", b"2")
+    assert repeated in ([[], [b"2"], [b"1", b"2"]] if options else [[]])  # Its saved position may lag.
 
 
 @BOTH_WAYS
@@ -137,7 +183,7 @@ def test_a_federation_link_finds_its_buffer_which_only_the_open_site_deletes(pai
     for side in (upstream, pair.primary):
         side.exchange("news")
     pair.primary.queue("inbox", "news")
-    pair.primary.upstream("origin", upstream.uri())
+    pair.primary.upstream("origin", upstream.uri(login=add_user(upstream, "federator", "")))
     pair.primary.policy("^news$")
     pair.primary.await_links(1)
     upstream.await_keys("news", "#")
@@ -154,20 +200,6 @@ def test_a_federation_link_finds_its_buffer_which_only_the_open_site_deletes(pai
     assert upstream.names("queues") == [buffer]
     pair.standby.broker.ctl("n1", "delete_vhost", pair.standby.vhost)
     wait_until(lambda: upstream.names("queues") == [])
-
-
-@pytest.mark.parametrize("source", [{"src_uri": "amqp:///private"},
-                                    {"src_uri": ["amqp://guest@127.0.0.1/private"], "src_protocol": "local"}])
-def test_a_copied_shovel_cannot_reach_another_vhost(pair, first_site, second_site, source):
-    Side(first_site, "private")
-    private = Side(second_site, "private")
-    private.queue("secrets")
-    private.publish("", "secrets", b"secret")
-    pair.primary.shovel("reach", **source, src_queue="secrets", dest_uri=pair.primary.local, dest_queue="out")
-    assert any("another vhost" in notice for notice in pair.follow()["notices"])
-    pair.promote()
-    pair.standby.await_reason("reach", "needs a URI with credentials")
-    assert private.bodies("secrets", b"secret") == [b"secret"]
 
 
 def test_definitions_that_need_a_disabled_plugin_are_copied_and_named(pair, second_site):

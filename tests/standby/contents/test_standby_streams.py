@@ -4,9 +4,10 @@ import struct
 import pytest
 
 from doctor import await_finding
-from standby_packets import PacketPair
+from standby_packets import ON_ONE_AND_THREE_NODES, PacketPair
+from standby_sites import nodes_of
 from stream_client import Code
-from stream_files import file_with
+from stream_files import files, start
 from waiting import wait_until
 
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": "5000"}
@@ -50,6 +51,7 @@ def length(side):
 
 
 @pytest.mark.parametrize("is_new_in_last_round", [False, True])
+@ON_ONE_AND_THREE_NODES
 def test_a_planned_promotion_keeps_all_of_a_stream(pair, is_new_in_last_round):
     pair.follow()
     if is_new_in_last_round:
@@ -72,6 +74,7 @@ def test_a_planned_promotion_keeps_all_of_a_stream(pair, is_new_in_last_round):
         assert client.query_offset("reader", "s") == (Code.OK, 5000000000)
 
 
+@ON_ONE_AND_THREE_NODES
 def test_a_round_that_stops_halfway_has_the_sequences_of_its_chunks_but_no_stored_offset(pair):
     create(pair.primary)
     pair.follow()
@@ -94,6 +97,7 @@ def test_a_round_that_stops_halfway_has_the_sequences_of_its_chunks_but_no_store
         assert client.query_offset("reader", "s")[0] != Code.OK
 
 
+@ON_ONE_AND_THREE_NODES
 def test_retention_follows_the_primary_and_a_gap_is_reported(pair):
     create(pair.primary, SMALL_SEGMENTS | {"max-length-bytes": "12000"})
     write(pair.primary, b"first", reference="early")
@@ -111,6 +115,7 @@ def test_retention_follows_the_primary_and_a_gap_is_reported(pair):
         assert client.query_sequence("early", "s") == (Code.OK, 2)
 
 
+@ON_ONE_AND_THREE_NODES
 def test_a_copy_expires_only_what_the_primary_has_and_then_by_itself_once_promoted(pair):
     create(pair.primary)
     write(pair.primary, b"old")
@@ -129,6 +134,7 @@ def test_a_copy_expires_only_what_the_primary_has_and_then_by_itself_once_promot
 
 
 @pytest.mark.parametrize("replacements", [[], [b"other", b"more"]])
+@ON_ONE_AND_THREE_NODES
 def test_offsets_that_the_primary_has_lost_stall_the_standby_until_a_recopy(pair, first_site, replacements):
     lost = f"lost from {pair.primary.vhost}".encode()
     create(pair.primary)
@@ -136,11 +142,12 @@ def test_offsets_that_the_primary_has_lost_stall_the_standby_until_a_recopy(pair
     pair.follow()
     with pair.line.held():
         pair.line.change = lambda verb, is_answer, fields, _: fields.clear()
-        first_site.do("kill", "n1")
-        segment = file_with(first_site, "n1", lost)
-        segment.write_bytes(segment.read_bytes().partition(lost)[0])
-        first_site.do("start", "n1")
-        first_site.do("await", "n1")
+        for node in nodes_of(first_site):
+            first_site.do("kill", node)
+        for node in nodes_of(first_site):
+            for segment in files(first_site, node):
+                segment.write_bytes(segment.read_bytes().partition(lost)[0])
+        start(first_site, *nodes_of(first_site))
         write(pair.primary, *replacements)
     pair.line.change = None
     row = pair.await_status(lambda row: "lost offsets" in row["last_error"])
@@ -153,6 +160,7 @@ def test_offsets_that_the_primary_has_lost_stall_the_standby_until_a_recopy(pair
     assert [body for _, _, body in read(pair.standby, b"end")] == [b"a", *replacements, b"end"]
 
 
+@ON_ONE_AND_THREE_NODES
 def test_a_batch_that_comes_twice_is_stored_once(pair):
     create(pair.primary)
     pair.follow()
@@ -171,6 +179,7 @@ def test_a_batch_that_comes_twice_is_stored_once(pair):
     assert [(o, body) for o, _, body in read(pair.standby, b"body 1")] == [(0, b"body 0"), (1, b"body 1")]
 
 
+@ON_ONE_AND_THREE_NODES
 def test_the_link_cannot_read_a_stream_of_another_vhost(pair, first_site, second_site):
     with PacketPair(first_site, second_site) as other:
         questions, answers = [], []
