@@ -53,9 +53,23 @@ static bool vhost_check(struct span name, struct span value, struct buf *why)
     return is_valid;
 }
 
+// Local defaults do not count, since they can change.
+static bool has_settings(const struct copy_scope *s, struct span value)
+{
+    struct buf present = {0};
+    vhost_read(s, span_str(""), &present);
+    const bool is_same = span_equal(buf_span(&present), value);
+    buf_deinit(&present);
+    return is_same && s->vhost->default_queue_type && s->vhost->record->compatibility != 0;
+}
+
+// A write would conflict with an operator's command that changes the vhost's state.
 static enum copy_result vhost_put(struct copy_sink *s, struct span name, struct span value)
 {
     (void)name;
+    if (has_settings(&s->scope, value)) {
+        return COPY_DONE;
+    }
     Warren__VhostRecord *r = copy_unpack(&warren__vhost_record__descriptor, value);
     const struct broker_vhost_info info = {.name = s->scope.name,
                                            .description = r->description,
