@@ -120,6 +120,21 @@ def test_an_unacknowledged_retained_message_comes_again_although_it_was_replaced
         assert device.receive().payload == b"newer"
 
 
+@BOTH_WAYS
+def test_unacknowledged_messages_of_a_shared_subscription_come_again(pair, options):
+    payloads = [b"small", bytes(70000)]
+    pair.follow()
+    with pair.primary.mqtt("member", **LASTING) as member, pair.primary.mqtt() as sender:
+        member.subscribe("$share/group/t", 2)
+        for payload in payloads:
+            sender.publish("t", payload, qos=2)
+            member.expect(PUBLISH)
+        pair.catch_up()
+        pair.promote(*options)
+    with pair.standby.mqtt("member", **LASTING) as member:
+        assert [member.receive().payload for _ in payloads] == payloads
+
+
 def test_a_session_expires_on_the_standby_only_after_the_promotion(pair):
     pair.follow()
     with pair.primary.mqtt("brief", clean=False, session_expiry=1) as client:
