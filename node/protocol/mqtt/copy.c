@@ -4,7 +4,7 @@
 #include "node/protocol/mqtt/copy.h"
 #include "metastore/result_text.h"
 #include "node/base/slice.h"
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/retained_index.h"
 #include <stdio.h>
 
@@ -355,15 +355,21 @@ static bool pinned_check(struct span name, struct span value, struct buf *why)
     return mqtt_record_is_valid(MQTT_RETAINED, value);
 }
 
+static bool has_parts(const struct mqtt_service *s, struct span key)
+{
+    struct retained_index *index = retained_lock(s);
+    const struct retained_parts *parts = map_get_bytes(&index->parts, key);
+    const bool is_complete = parts && parts->is_complete;
+    retained_unlock(index);
+    return is_complete;
+}
+
 // If its session is not here yet, both have changed after the cut, and the next round has them again.
 static enum copy_result pinned_put(struct copy_sink *s, struct span name, struct span value)
 {
     const struct mqtt_key key = local_parts_key(s, name);
-    struct retained_index *index = retained_lock(s->scope.service);
-    const struct retained_parts *parts = map_get_bytes(&index->parts, mqtt_key_span(&key));
-    const bool exists = parts && parts->is_complete;
-    retained_unlock(index);
-    if (exists || !retained_is_pinned(s->scope.service, span_str(s->scope.name), &key)) {
+    if (has_parts(s->scope.service, mqtt_key_span(&key)) ||
+        !retained_is_pinned(s->scope.service, span_str(s->scope.name), &key)) {
         return COPY_DONE;
     }
     struct buf record = {0};
@@ -400,6 +406,36 @@ struct promotion {
     void *ctx;
 };
 
+// A round may have ended between a session and the parts of a shared message that it has taken. The queue
+// then still has that message, and would drop it as taken. `r` afterwards points into the buffers.
+static void give_back_incomplete(const struct mqtt_service *s, struct mqtt_session_record *r,
+                                 struct buf *outbox, struct buf *flights)
+{
+    struct map incomplete;  // A set of fingerprints.
+    map_init_u64(&incomplete);
+    struct reader stored = reader_of(r->outbox);
+    for (struct mqtt_owed owed; mqtt_owed_next(&stored, &owed);) {
+        struct mqtt_retained_head head;
+        if (mqtt_is_handed_over(owed.fingerprint) && mqtt_owed_pins(&owed, &head) &&
+            !has_parts(s, head.parts_key)) {
+            map_put(&incomplete, owed.fingerprint, r);
+        } else {
+            mqtt_owed_put(outbox, &owed);
+        }
+    }
+    for (stored = reader_of(r->flights); !stored.is_bad && reader_left(&stored) > 0;) {
+        const uint32_t id_qos_and_state = reader_u32(&stored);
+        const uint64_t fingerprint = reader_u64(&stored);
+        if (!map_get(&incomplete, fingerprint)) {
+            buf_u32(flights, id_qos_and_state);
+            buf_u64(flights, fingerprint);
+        }
+    }
+    map_deinit(&incomplete);
+    r->outbox = buf_span(outbox);
+    r->flights = buf_span(flights);
+}
+
 // Another node may have finished the promotion, and a client may be using the session by now.
 static void add_promoted(struct promotion *p, const struct mqtt_record *record)
 {
@@ -417,12 +453,15 @@ static void add_promoted(struct promotion *p, const struct mqtt_record *record)
     } else if (!(r.flags & (MQTT_LACKS_FLIGHTS | MQTT_ENDED_PASSIVE))) {
         r.flags |= MQTT_HAS_UNSENT;
     }
-    struct buf payload = {0};
+    struct buf payload = {0}, outbox = {0}, flights = {0};
+    give_back_incomplete(p->service, &r, &outbox, &flights);
     mqtt_session_record_put(&payload, &r);
     if (!span_equal(buf_span(&payload), record->payload)) {
         const struct meta_path path = mqtt_store_path(MQTT_SESSIONS, &record->key);
         meta_put(&p->command, &path, buf_span(&payload), META_IF_VERSION, record->version);
     }
+    buf_deinit(&outbox);
+    buf_deinit(&flights);
     buf_deinit(&payload);
 }
 

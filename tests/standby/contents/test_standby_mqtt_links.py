@@ -135,6 +135,28 @@ def test_unacknowledged_messages_of_a_shared_subscription_come_again(pair, optio
         assert [member.receive().payload for _ in payloads] == payloads
 
 
+def test_a_large_shared_message_stays_in_its_queue_if_only_its_members_session_was_copied(pair):
+    def stop_before_its_parts(verb, is_answer, fields, page):
+        if (verb, is_answer) != ("standby_read_metadata", True):
+            return None
+        fields["spoiled"] = True
+        return page.partition(b"\0\x0e\x20\0")[0] if len(page) > 70000 else None  # The item of the last kind.
+
+    with pair.primary.mqtt("member", **LASTING) as member, pair.primary.mqtt() as sender:
+        member.subscribe("$share/group/t", 2)
+        member.disconnect()
+        sender.publish("t", bytes(70000), qos=2)
+    pair.follow()
+    with pair.line.held(), pair.primary.mqtt("member", **LASTING) as member:
+        member.expect(PUBLISH)
+        pair.line.change = stop_before_its_parts
+    pair.standby.await_state("stalled")
+    pair.promote("--force")
+    with pair.standby.mqtt("member", **LASTING) as member, pair.standby.mqtt() as sender:
+        sender.publish("t", b"end", qos=2)
+        assert len(member.receive().payload) == 70000
+
+
 def test_a_session_expires_on_the_standby_only_after_the_promotion(pair):
     pair.follow()
     with pair.primary.mqtt("brief", clean=False, session_expiry=1) as client:
