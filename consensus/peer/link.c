@@ -285,6 +285,7 @@ static void opened(struct link *l)
     n->metrics.links_open++;
     uint64_t now = net_now(n);
     l->opened_at = now;
+    p->path.closed_at = 0;  // The process has outlived that close.
     struct liveness_out out = {.changes_len = 0};
     if (l->is_dialled) {
         assert(lane->out == l);

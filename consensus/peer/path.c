@@ -148,7 +148,8 @@ void path_direct_failed(struct peer *p, enum link_fault fault, uint64_t begun_at
     }
     r->fault = fault;
     r->is_failing = true;
-    r->failed_at = begun_at;
+    // A peer that has answered the hello was not away when the dial began.
+    r->failed_at = fault == LINK_FAULT_LARGE_PACKETS ? net_now(p->net) : begun_at;
     if (fault != LINK_FAULT_REFUSED) {
         r->is_refusal_misleading = false;
     } else if (r->bridge != 0 && link_is_open(p->lanes[LANE_CONTROL].out)) {
@@ -356,6 +357,7 @@ void path_describe(const struct peer *p, struct peer_info *out)
     } else if (r->alive_at == 0) {
         out->has_stopped = r->fault == LINK_FAULT_REFUSED;
     } else {
-        out->has_stopped = p->liveness.verdict == NODE_DEAD && r->closed_at + STEADY_NS >= r->alive_at;
+        out->has_stopped =
+            p->liveness.verdict == NODE_DEAD && r->closed_at != 0 && r->closed_at + STEADY_NS >= r->alive_at;
     }
 }

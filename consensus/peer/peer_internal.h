@@ -99,7 +99,7 @@ struct path {
     uint64_t working_at;      // Since when all probes have succeeded, unless is_failing.
     bool is_refusal_misleading;  // Direct dials were refused while the peer ran, so that is no sign of its death.
     bool is_refusal_held;     // A refusal has not been passed to the failure detector (path_takes_refusal).
-    uint64_t closed_at;       // When the peer last closed an open link in good order.
+    uint64_t closed_at;       // When the peer last closed an open link in good order. 0 if one has opened since.
     uint64_t steady_at;       // Since when its beats have come without a gap.
     uint64_t witnessed_at;    // Since when another node has been reaching it. 0 if none does.
     uint64_t alive_at;        // When it was last found alive.

@@ -279,6 +279,21 @@ START_TEST(a_bridge_has_only_one_hop)
 }
 END_TEST
 
+// Each dial takes up to 3 s to fail. The third node returns at another moment of that in each case.
+START_TEST(a_link_that_loses_large_packets_is_bridged_soon_after_a_third_node_returns)
+{
+    begin(3, 1, false);
+    const uint64_t away_ms = 8000 + 500 * (uint64_t)_i;
+    world_lose_large_packets_for_good(fixture.world, 1, 2);
+    inject(WORLD_KILL, 3, 0, away_ms);
+    wait_ms(away_ms + 4000);
+    const uint64_t asked_ms = now_ms();
+    ck_assert_str_eq(link_field(1, 2, "via"), "n3@n3");
+    ck_assert_str_eq(link_field(2, 1, "via"), "n3@n3");
+    ck_assert_uint_le(now_ms() - asked_ms, 100);
+}
+END_TEST
+
 START_TEST(a_node_that_was_only_away_is_not_bridged)
 {
     static const enum world_fault faults[] = {WORLD_KILL, WORLD_POWER_CUT, WORLD_PAUSE, WORLD_CUT_OFF};
@@ -714,6 +729,9 @@ int main(void)
     tcase_add_test(tests, a_bridge_has_only_one_hop);
     tcase_add_loop_test(tests, a_node_that_was_only_away_is_not_bridged, 0, 4);
     tcase_add_loop_test(tests, a_node_starts_across_a_broken_link_whichever_node_leads, 0, 6);
+    tests = add_part(suite, "large_packets");
+    tcase_add_loop_test(tests, a_link_that_loses_large_packets_is_bridged_soon_after_a_third_node_returns, 0,
+                        7);
     tests = add_part(suite, "halts");
     tcase_add_loop_test(tests, a_node_that_stands_still_is_not_bridged_by_one_that_is_late, 0, 4);
     tcase_add_loop_test(tests, the_only_bridge_is_kept_while_its_node_stands_still, 0, 2);

@@ -235,6 +235,28 @@ START_TEST(a_node_that_is_cut_off_delays_changes_once)
 }
 END_TEST
 
+// After a reset, a node closes its other connections in good order and opens new ones.
+START_TEST(a_close_before_a_reconnect_is_no_sign_that_a_node_has_ended)
+{
+    struct world *w = fixture.world;
+    world_reject_at_cuts(w);
+    for (int i = 0; i < 30; i++) {
+        ck_assert(world_inject(w, WORLD_PEER_RESET, other, 0, 0));
+        wait_ms(10);
+    }
+    wait_ms(300);
+    ck_assert(world_inject(w, WORLD_KILL, 6 - leader - other, 0, 400 * SIM_MS));  // It would be a witness.
+    wait_ms(20);
+    ck_assert(world_inject(w, WORLD_PAUSE, other, 0, LONG_NS));
+    ck_assert(world_inject(w, WORLD_CUT_OFF, other, 0, LONG_NS));
+    const uint64_t began = now_ms();
+    json_t *answer = ask(leader, world_request("add_user", "new", "secret", NULL));
+    ck_assert_int_eq(json_integer_value(json_object_get(answer, "exit")), 0);
+    json_decref(answer);
+    ck_assert_uint_ge(now_ms() - began, 2000);
+}
+END_TEST
+
 START_TEST(a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_is_well)
 {
     struct world *w = fixture.world;
@@ -463,6 +485,7 @@ int main(void)
     tcase_add_loop_test(tests, a_node_that_was_late_waits_for_a_stuttering_leader_only_for_a_while, 0, 4);
     tcase_add_loop_test(tests, the_end_of_a_process_ends_its_lease, 0, 2);
     tcase_add_loop_test(tests, a_node_that_is_cut_off_delays_changes_once, 0, 2);
+    tcase_add_test(tests, a_close_before_a_reconnect_is_no_sign_that_a_node_has_ended);
     tcase_add_loop_test(tests, a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_is_well,
                         0, 2);
     tcase_add_loop_test(tests, a_silent_leader_delays_a_change_by_an_election_and_a_lease, 0, 4);
