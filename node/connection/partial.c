@@ -8,11 +8,16 @@
 // A connection that interleaves messages still has some when its turn ends. They stay in memory until the
 // share is spent twice, and beyond that they wait on disk for its next turn (partial_spill.c). So memory
 // holds at most twice the share, the messages of one connection, and about one read for each of the others.
+//
+// On a small node even that can raise the memory alarm, which then keeps the messages from being finished. So
+// those of the first connection wait on disk until it clears.
 #include "node/connection/parts.h"
+#include "node/session/session.h"
 #include <stdlib.h>
 
 enum {
     TURN_BYTES = 1 << 20,
+    ALARM_CHECKS = 3,            // Most alarms clear sooner by themselves.
     KEPT_BYTES_MIN = 256 << 10,  // A connection can get as much with one read, without having the turn.
 };
 
@@ -26,6 +31,11 @@ static bool is_spent_twice(const struct connection_set *set)
 {
     const struct budget_account *all = &set->budget->accounts[BUDGET_PARTIAL];
     return all->used / 2 >= all->limit;
+}
+
+static bool has_memory_alarm(const struct connection *c)
+{
+    return c->session && (session_service_alarms(c->session->service) & SESSION_ALARM_MEMORY);
 }
 
 static void charge(struct connection *c)
@@ -132,8 +142,11 @@ static void spill(struct connection *c)
 
 void connection_partial_written(struct connection *c)
 {
-    struct connection_partial *next = successor(c);
     charge(c);
+    if (has_memory_alarm(c)) {
+        return;  // It stays the first, and connection_check_turn goes on from here.
+    }
+    struct connection_partial *next = successor(c);
     end_turn(c, next);
     if (!next) {
         give_turn(c->partial);
@@ -164,13 +177,35 @@ void connection_spill_partial_if_due(struct connection *c)
     }
 }
 
+// A consumer that is still read is not stopped, because its acknowledgements may be what ends the alarm.
+void connection_spill_partial_for_alarm(struct connection *c)
+{
+    if (!has_memory_alarm(c) || ++c->partial->alarm_checks < ALARM_CHECKS || !has_turn(c)) {
+        return;
+    }
+    const bool may_stop = (c->pauses & PAUSE_ALARM) || c->session->consumers == 0;
+    if (may_stop && c->partial->in_memory > kept_bytes_max(c)) {
+        spill(c);
+    }
+}
+
 void connection_check_turn(struct connection *c)
 {
     struct connection *holder = first(c->set)->connection;
+    c->partial->alarm_checks = 0;
+    if (connection_partial_is_on_disk(c)) {
+        connection_recount_partial_spill(c);
+        charge(c);
+    }
+    if (connection_partial_is_on_disk(holder)) {
+        connection_partial_written(holder);
+        return;
+    }
     if (!has_turn(holder)) {
         return;
     }
-    if (c == holder && (c->pauses & ~PAUSE_PARTIAL) && !try_to_end_turn(c)) {
+    const bool must_yield = c->partial->is_overdue || (c->pauses & ~PAUSE_PARTIAL);
+    if (c == holder && must_yield && !try_to_end_turn(c)) {
         spill(c);
     } else if (c->partial->spill && c->pauses == PAUSE_PARTIAL &&
                !budget_is_spent(c->set->budget, BUDGET_PARTIAL)) {

@@ -43,10 +43,26 @@ static struct unfinished_buffer *list_buffers(struct connection *c, size_t *coun
     return (void *)list.ptr;
 }
 
+bool connection_partial_is_on_disk(const struct connection *c)
+{
+    return c->partial->spill && c->partial->spill->state == ON_DISK;
+}
+
 uint64_t connection_partial_on_disk(const struct connection *c)
 {
-    const struct partial_spill *s = c->partial->spill;
-    return s && s->state == ON_DISK ? s->charged : 0;
+    return connection_partial_is_on_disk(c) ? c->partial->spill->charged : 0;
+}
+
+void connection_recount_partial_spill(struct connection *c)
+{
+    struct partial_spill *s = c->partial->spill;
+    size_t count;
+    struct unfinished_buffer *list = list_buffers(c, &count);
+    s->charged = 0;
+    for (size_t i = 0; i < count; i++) {
+        s->charged += list[i].bytes->ptr ? 0 : list[i].charged;
+    }
+    free(list);
 }
 
 void connection_drop_partial_spill(struct connection *c)

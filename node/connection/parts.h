@@ -38,6 +38,7 @@ struct connection_partial {
     struct partial_spill *spill;  // Owned. NULL unless its messages are on disk or on their way.
     struct budget_waiter waiter;  // It waits during PAUSE_PARTIAL, unless it has a spill.
     uint64_t mark;                // The length of the unfinished messages when they last made progress.
+    uint32_t alarm_checks;        // So many checks in a row have found a memory alarm.
 };
 
 // What is withheld outside of spills.
@@ -109,6 +110,7 @@ void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_gr
 // The rest is only for a connection that has unfinished messages.
 // Takes the turn from a connection that does not use it. It is called every second.
 void connection_check_turn(struct connection *c);
+void connection_spill_partial_for_alarm(struct connection *c);  // In place of that, during any alarm.
 // One message is complete while another is not. That may end its turn.
 void connection_finish_partial(struct connection *c, uint64_t bytes);
 void connection_spill_partial_if_due(struct connection *c);  // Not while a frame is handled.
@@ -119,7 +121,10 @@ void connection_partial_restored(struct connection *c);  // They were read back,
 // Starts to move the unfinished messages to disk. Returns false if that cannot free `bytes_min` now.
 bool connection_write_partial(struct connection *c, uint64_t bytes_min);
 void connection_read_partial(struct connection *c);  // Once, after connection_partial_written.
+bool connection_partial_is_on_disk(const struct connection *c);
+// Its bytes there. They include messages that the protocol has dropped since the last recount.
 uint64_t connection_partial_on_disk(const struct connection *c);
+void connection_recount_partial_spill(struct connection *c);
 void connection_drop_partial_spill(struct connection *c);  // If it has one.
 
 // gate.c

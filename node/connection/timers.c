@@ -207,11 +207,16 @@ static void check_partial(struct connection *c)
 {
     const struct connection_set *set = c->set;
     const bool is_alarm = c->session && session_service_alarms(c->session->service) != 0;
-    if (c->partial_charged == 0 || c->state != CONNECTION_OPEN || is_alarm) {
+    if (c->partial_charged == 0 || c->state != CONNECTION_OPEN) {
         return;
     }
+    if (is_alarm) {
+        connection_spill_partial_for_alarm(c);
+        return;
+    }
+    const bool was_paused = is_paused(c);  // The pause for a write that is tried again does not count.
     connection_check_turn(c);
-    if (is_paused(c) || !budget_is_spent(set->budget, BUDGET_PARTIAL)) {
+    if (was_paused || !budget_is_spent(set->budget, BUDGET_PARTIAL)) {
         return;
     }
     const bool is_alone = set->partials.next == set->partials.prev;

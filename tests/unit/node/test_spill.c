@@ -457,6 +457,49 @@ START_TEST(a_connection_may_end_wherever_its_unfinished_messages_are)
 }
 END_TEST
 
+START_TEST(a_message_that_is_dropped_on_disk_leaves_those_in_memory_charged)
+{
+    begin_to_spill_input();
+    pass_ms(100);
+    connection_keep_unfinished(&b->conn, SHARE);
+    buf_deinit(&a->unfinished[0]);
+    connection_keep_unfinished(&a->conn, UNFINISHED + IN_USE);
+    check_after_a_second(a);
+    ck_assert_uint_eq(budget.accounts[BUDGET_PARTIAL].used, SHARE + IN_USE);
+}
+END_TEST
+
+// In the first run the other client leaves, and in the second the disk gets space.
+START_TEST(one_failed_write_does_not_close_a_client_whose_messages_grow)
+{
+    struct buf *message = &a->unfinished[0];
+    budget.accounts[BUDGET_PARTIAL].limit = SHARE;
+    is_disk_short = true;
+    buf_bytes(message, noise, UNFINISHED);
+    connection_keep_unfinished(&a->conn, 2 * UNFINISHED);
+    connection_keep_unfinished(&b->conn, SHARE);
+    connection_keep_unfinished(&a->conn, UNFINISHED);
+    connection_input(&a->conn, span_of(NULL, 0));
+    ck_assert(!a->conn.is_reading);
+    pass_ms(10);
+    ck_assert(a->conn.is_reading);
+    if (_i == 0) {
+        connection_detach(&b->conn);
+    } else {
+        is_disk_short = false;
+    }
+    for (int second = 0; second < 35 && a->conn.is_reading; second++) {
+        buf_bytes(message, noise, 100000);
+        connection_keep_unfinished(&a->conn, message->len);
+        connection_input(&a->conn, span_of(NULL, 0));
+        check_after_a_second(a);
+    }
+    pass_ms(100);
+    ck_assert_int_eq(a->cause, NO_CAUSE);
+    ck_assert(_i == 0 ? a->conn.is_reading : b->conn.is_reading);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("spill");
@@ -474,5 +517,7 @@ int main(void)
     tcase_add_loop_test(t, unfinished_messages_come_back_unless_they_were_dropped, 0, 2);
     tcase_add_test(t, a_damaged_unfinished_message_is_not_completed);
     tcase_add_loop_test(t, a_connection_may_end_wherever_its_unfinished_messages_are, 0, 7);
+    tcase_add_test(t, a_message_that_is_dropped_on_disk_leaves_those_in_memory_charged);
+    tcase_add_loop_test(t, one_failed_write_does_not_close_a_client_whose_messages_grow, 0, 2);
     return suite_run("spill", t);
 }

@@ -195,6 +195,17 @@ static int get_message(void)
     return lane;
 }
 
+static void finish_and_check(struct sender *s)
+{
+    s->is_ending = true;
+    await_finished(s, s->begun);
+    wait_ms(1000);
+    ck_assert_int_eq(messages_in("in"), s->begun);
+    for (uint32_t i = 0; i < s->begun; i++) {
+        ck_assert_int_eq(get_message(), i % LANES);
+    }
+}
+
 // ---- tests ----
 
 static const int DIALECTS_WITH_LARGE_MESSAGES[] = {DIALECT_AMQP09, DIALECT_AMQP10, DIALECT_MQTT,
@@ -213,13 +224,7 @@ START_TEST(a_client_that_interleaves_lets_another_pass_and_loses_nothing)
     struct sender *s = open_sender(interleaving_dialect(_i));
     await_finished(s, 2);
     await_confirm(publish_other(other), other, 1);
-    s->is_ending = true;
-    await_finished(s, s->begun);
-    wait_ms(1000);
-    ck_assert_int_eq(messages_in("in"), s->begun);
-    for (uint32_t i = 0; i < s->begun; i++) {
-        ck_assert_int_eq(get_message(), i % LANES);
-    }
+    finish_and_check(s);
     fixture_end();
 }
 END_TEST
@@ -252,6 +257,46 @@ START_TEST(without_disk_space_a_client_that_never_ends_its_turn_is_refused)
 }
 END_TEST
 
+// They may be what has raised the alarm, which would then never clear.
+START_TEST(unfinished_messages_leave_memory_during_a_memory_alarm)
+{
+    begin(SMALL_NODE);
+    amqp09_declare(admin, "in", "classic", 0);
+    struct sender *s = open_sender(interleaving_dialect(_i));
+    await_finished(s, 2);
+    ck_assert(world_inject(fixture.world, WORLD_MEMORY_ALARM, 1, 0, 40 * SIM_S));
+    wait_ms(100);
+    step(1000);
+    ck_assert_uint_gt(used(), SHARE);
+    wait_ms(3000);
+    for (int second = 0; second < 35; second++) {
+        ck_assert_uint_lt(used(), SHARE);
+        wait_ms(1000);
+    }
+    wait_ms(4000);
+    finish_and_check(s);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_client_that_also_receives_is_still_read_during_a_memory_alarm)
+{
+    begin(SMALL_NODE);
+    struct sender *s = open_sender(DIALECT_AMQP10);
+    amqp10_put_attach(s->peer, LANES, true, "/queues/other");
+    peer_flush(s->peer);
+    await_finished(s, 2);
+    ck_assert(world_inject(fixture.world, WORLD_MEMORY_ALARM, 1, 0, 40 * SIM_S));
+    wait_ms(5000);
+    s->peer->received.len = 0;
+    amqp10_put_attach(s->peer, LANES + 1, true, "/queues/other");
+    peer_flush(s->peer);
+    wait_ms(1000);
+    ck_assert(peer_has_received(s->peer, span_str("/queues/other")));
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("unfinished_messages");
@@ -259,5 +304,7 @@ int main(void)
     tcase_add_loop_test(t, a_client_that_interleaves_lets_another_pass_and_loses_nothing, 0, 4);
     tcase_add_test(t, clients_that_all_interleave_take_turns_in_bounded_memory);
     tcase_add_loop_test(t, without_disk_space_a_client_that_never_ends_its_turn_is_refused, 0, 2);
+    tcase_add_loop_test(t, unfinished_messages_leave_memory_during_a_memory_alarm, 0, 2);
+    tcase_add_test(t, a_client_that_also_receives_is_still_read_during_a_memory_alarm);
     return suite_run("unfinished_messages", t);
 }
