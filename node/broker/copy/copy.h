@@ -31,7 +31,7 @@ struct copy_sink {
     broker_done_fn *done;              // For COPY_STARTED. Its context is the sink.
     // A command other than the above needs these conditions. Operations of the broker have them already.
     void (*guard)(struct copy_sink *s, struct meta_command *command);
-    // Tells the operator about the object that is being written. `phrase` follows its kind and `name`.
+    // Tells the operator about the object, at most once in a `put`. The literal follows its kind and `name`.
     void (*notice)(struct copy_sink *s, struct span name, const char *phrase);
     bool (*will_replace)(struct copy_sink *s, struct span queue);
     uint64_t (*group_of_copy)(struct copy_sink *s, uint64_t source);  // 0 if that queue has no copy.

@@ -50,6 +50,7 @@ void backlog_forget_puts(struct backlog *b, uint32_t kind)
 {
     uint32_t pos = 0;
     for (const struct backlog_entry *e; (e = map_next(&b->puts[kind], &pos, NULL, NULL));) {
+        metadata_notices_remove(&b->notices, kind, e->name);
         forget(b, &b->puts[kind], e->name);
     }
 }
@@ -107,9 +108,14 @@ static void submit(struct backlog *b)
 
 static void put(struct backlog *b, const struct backlog_entry *e)
 {
+    b->unnoticed = e;
     standby_act(b->link);
     const enum copy_result result = metadata_kind(b->kind)->put(&b->sink, e->name, e->value);
     standby_act_no_more(b->link);
+    if (b->unnoticed) {
+        metadata_notices_remove(&b->notices, b->kind, e->name);
+        b->unnoticed = NULL;
+    }
     b->writes += result == COPY_STARTED;
     if (result != COPY_WAITS) {
         forget(b, &b->puts[b->kind], e->name);
@@ -126,6 +132,7 @@ static void apply(struct backlog *b, const struct backlog_entry *e)
         metadata_kind(b->kind)->remove(&b->sink, e->name);
     }
     if (b->pass == BACKLOG_DELETE) {
+        metadata_notices_remove(&b->notices, b->kind, e->name);
         forget(b, &b->deletions[b->kind], e->name);
     }
 }
@@ -214,8 +221,10 @@ static void guard(struct copy_sink *sink, struct meta_command *command)
 
 static void notice(struct copy_sink *sink, struct span name, const char *phrase)
 {
-    const struct backlog *b = backlog_of(sink);
-    standby_notice(b->link, "%s '%s' %s", metadata_kind(b->kind)->title, escape_name(name).text, phrase);
+    struct backlog *b = backlog_of(sink);
+    assert(b->unnoticed);
+    metadata_notices_put(&b->notices, b->kind, b->unnoticed->name, name, phrase);
+    b->unnoticed = NULL;
 }
 
 static bool will_replace(struct copy_sink *sink, struct span queue)
@@ -246,6 +255,7 @@ void backlog_init(struct backlog *b, struct standby_copy *link)
                                    .group_of_copy = group_of_copy},
                           .link = link};
     meta_command_init(&b->sink.command);
+    metadata_notices_init(&b->notices);
     for (uint32_t kind = 0; kind < METADATA_KINDS; kind++) {
         map_init_borrowed(&b->puts[kind]);
         map_init_borrowed(&b->deletions[kind]);
@@ -265,6 +275,7 @@ void backlog_deinit(struct backlog *b)
 {
     assert(b->writes == 0);
     meta_command_deinit(&b->sink.command);
+    metadata_notices_deinit(&b->notices);
     for (uint32_t kind = 0; kind < METADATA_KINDS; kind++) {
         free_entries(&b->puts[kind]);
         free_entries(&b->deletions[kind]);

@@ -2,7 +2,7 @@
 // What a standby has received of the primary's metadata and has not applied yet, and the passes that apply
 // it. It holds only the latest item of each object. Thread: worker 0.
 #pragma once
-#include "node/mgmt/standby/metadata.h"
+#include "node/mgmt/standby/metadata_notices.h"
 
 // The spans lie behind this struct.
 struct backlog_entry {
@@ -21,13 +21,15 @@ struct backlog {
     struct standby_copy *link;
     struct map puts[METADATA_KINDS], deletions[METADATA_KINDS];  // Name -> struct backlog_entry
     size_t bytes;
+    struct metadata_notices notices;
 
     // The pass that is under way.
     enum backlog_pass pass;
     uint32_t kind;
     struct map_cursor entries;
-    uint32_t writes;  // That have no result yet.
-    bool is_waiting;  // For those.
+    const struct backlog_entry *unnoticed;  // The one that is being put, until it gets a notice.
+    uint32_t writes;                        // That have no result yet.
+    bool is_waiting;                        // For those.
     void (*done)(void *ctx);
     void *ctx;
 };

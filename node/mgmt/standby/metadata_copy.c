@@ -46,7 +46,9 @@ struct copy {
 
 static void end_step(void *copy)
 {
-    standby_step_done(((struct copy *)copy)->link);
+    struct copy *c = copy;
+    metadata_notices_publish(&c->backlog.notices, c->link);
+    standby_step_done(c->link);
 }
 
 // ---- taking a page ----

@@ -100,7 +100,12 @@ static bool check_options(struct start *s, struct buf *why)
     }
     bool is_valid = why->len == 0 && pattern_check(exclude, why);
     for (uint32_t i = 0; is_valid && i < count; i++) {
-        is_valid = check_uri(s, uris[i], why);
+        struct buf reason = {0};
+        is_valid = check_uri(s, uris[i], &reason);
+        if (!is_valid) {
+            buf_printf(why, "URI %u cannot be used: %.*s", i + 1, SPAN_TEXT(reason));
+        }
+        buf_deinit(&reason);
     }
     return is_valid;
 }

@@ -83,6 +83,11 @@ static void describe(json_t *row, int64_t now_ms, const struct view *view, const
     for (size_t i = 0; i < p->n_notices; i++) {
         json_array_append_new(notices, json_text(p->notices[i]));
     }
+    for (const char *line = p->object_notices; *line != '\0'; line += *line == '\n') {
+        const size_t len = strcspn(line, "\n");
+        json_array_append_new(notices, json_span(span_of(line, len)));
+        line += len;
+    }
     json_object_set_new(row, "state", json_string(view->state));
     json_object_set_new(row, "recovery_point", point_ms != 0 ? json_time(point_ms) : json_string(""));
     json_object_set_new(row, "recovery_point_ms", json_integer(point_ms));
@@ -145,7 +150,10 @@ json_t *standby_status_row(struct mgmt *m, struct broker_vhost *v)
 
 static void add_row(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
 {
-    (void)name;
+    const char *wanted = request_option(out->request, "vhost", NULL);
+    if (wanted && !span_equal(name, span_str(wanted))) {
+        return;
+    }
     json_t *row = standby_status_row(out->request->mgmt, v);
     if (row) {
         mgmt_rows_add(out, row);
@@ -158,10 +166,18 @@ static const struct mgmt_listing standbys = {
     .defaults = "vhost role state peer recovery_point lag_seconds bytes_behind last_error notices",
     .vhost_rows = add_row};
 
+static void list_standbys(struct mgmt_request *r)
+{
+    if (!request_option(r, "vhost", NULL) || request_vhost(r)) {
+        mgmt_listing_run(r);
+    }
+}
+
 static const struct mgmt_op ops[] = {
     {.name = "standby_status",
+     .run = list_standbys,
      .listing = &standbys,
-     .usage = "[COLUMN...]",
+     .usage = "[-p|--vhost VHOST] [COLUMN...]",
      .help = "Lists the vhosts that are a standby or have one, with their state and recovery point.",
      .banner = "Listing standbys ...",
      .access = MGMT_MONITORING},

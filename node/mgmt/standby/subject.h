@@ -133,7 +133,7 @@ void standby_miss_part(struct standby_copy *c, uint64_t source, const char *why)
 // Ends the round and the connection, for example because of a malformed answer. The first reason is shown.
 void standby_fail(struct standby_copy *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
 bool standby_has_failed(const struct standby_copy *c);  // Also if the link has stopped. Start nothing more.
-// For the operator, such as a user that is left alone or a gap in a stream. Repeats are dropped.
+// For the operator, such as a gap in a stream. Repeats are dropped.
 void standby_notice(struct standby_copy *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
 // For the status: the bytes that this round has found to copy, and what has been stored of them.
 void standby_expect(struct standby_copy *c, uint64_t bytes);

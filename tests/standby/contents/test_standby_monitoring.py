@@ -3,6 +3,7 @@ import pytest
 
 from doctor import await_finding, findings
 from metrics import Scrape
+from standby_packets import PacketPair
 from waiting import wait_until
 
 
@@ -32,6 +33,21 @@ def test_both_sites_export_the_lag_and_doctor_follows_a_forced_promotion(pair):
     assert lag(pair.primary, "primary") == lag(pair.standby, "standby") == 0
     pair.standby.ctl("stop_standby")
     assert severities(pair.standby) == {}
+
+
+def test_the_status_is_that_of_the_named_vhost(pair, first_site, second_site):
+    with PacketPair(first_site, second_site) as other:
+        pair.start()
+        other.start()
+        assert len(second_site.json("n1", "standby_status")) == 2
+        assert pair.standby.rows("standby_status", "vhost") == [{"vhost": pair.standby.vhost}]
+        assert "does not exist" in second_site.ctl("n1", "standby_status", "-p", "typo", check=False).stderr
+
+
+def test_a_bad_uri_is_named_by_its_position(pair):
+    [good] = pair.uris("dr:a-secret")
+    error = pair.standby.refusal("start_standby", "--uri", good, "--uri", good.replace("amqp", "http"))
+    assert "URI 2 cannot be used: it must begin with amqp" in error and "a-secret" not in error
 
 
 def test_a_deleted_primary_is_critical_and_empties_nothing(pair, first_site):
