@@ -84,8 +84,10 @@ void session_end(struct session *session)
     if (session->is_open) {
         observe_connection(session, false);
         const struct broker_vhost *v = session_vhost(session);
-        quota_give(session->service, QUOTA_VHOST_CONNECTIONS, session->vhost_name,
-                   v ? broker_vhost_info(v)->max_connections : 0);
+        if (!session->is_standby) {
+            quota_give(session->service, QUOTA_VHOST_CONNECTIONS, session->vhost_name,
+                       v ? broker_vhost_info(v)->max_connections : 0);
+        }
         quota_give(session->service, QUOTA_USER_CONNECTIONS, session->user_name,
                    session->user.max_connections);
     }
@@ -118,18 +120,21 @@ bool session_close(struct session *session, const char *reason)
 
 // ---- the vhost ----------------------------------------------------------------------------------
 
+// A standby's link takes no client's place in the vhost, and clients cannot keep it out.
 static bool count_connection(struct session *session, struct span vhost, int64_t vhost_limit,
                              struct session_error *error)
 {
     struct session_service *s = session->service;
-    if (!quota_take(s, QUOTA_VHOST_CONNECTIONS, vhost, vhost_limit)) {
+    if (!session->is_standby && !quota_take(s, QUOTA_VHOST_CONNECTIONS, vhost, vhost_limit)) {
         return session_refuse(
             error, REPLY_NOT_ALLOWED,
             "access to vhost '%.*s' refused for user '%s': connection limit (%lld) is reached",
             SPAN_TEXT(vhost), session->user.name, (long long)vhost_limit);
     }
     if (!quota_take(s, QUOTA_USER_CONNECTIONS, session->user_name, session->user.max_connections)) {
-        quota_give(s, QUOTA_VHOST_CONNECTIONS, vhost, vhost_limit);
+        if (!session->is_standby) {
+            quota_give(s, QUOTA_VHOST_CONNECTIONS, vhost, vhost_limit);
+        }
         return session_refuse(error, REPLY_NOT_ALLOWED,
                               "connection refused for user '%s': user connection limit (%lld) is reached",
                               session->user.name, (long long)session->user.max_connections);

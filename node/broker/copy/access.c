@@ -172,7 +172,8 @@ static enum copy_result user_put(struct copy_sink *s, struct span name, struct s
         return COPY_DONE;
     }
     if (ownership == USER_FOREIGN) {
-        s->notice(s, name, "was copied from another cluster, and gets no permissions in this vhost");
+        s->notice(s, name,
+                  "was copied from another cluster, and gets no permissions until its password is set here");
         return COPY_WAITS;
     }
     if (ownership == USER_ABSENT && !vhost_parameters_can_disown(b, name)) {
@@ -194,10 +195,35 @@ static enum copy_result user_put(struct copy_sink *s, struct span name, struct s
     return COPY_DONE;
 }
 
+static void permission_remove(struct copy_sink *s, struct span name)
+{
+    copy_record_remove(s, path_permission(span_str(s->scope.name), name));
+}
+
+// If two standbys left a user to each other, it would stay for ever. So the second command fails, and that
+// link deletes the user when it has connected again.
+static void leave_to_other_standby(struct copy_sink *s, struct span name)
+{
+    uint32_t pos = 0;
+    for (const struct broker_vhost *v; (v = map_next(&s->scope.broker->vhosts, &pos, NULL, NULL));) {
+        if (v != s->scope.vhost && has_permission(v, name)) {
+            const struct meta_path other = path_permission(span_str(v->name), name);
+            meta_require(&s->command, &other, META_IF_PRESENT, 0);
+            permission_remove(s, name);
+            return;
+        }
+    }
+}
+
 static void user_remove(struct copy_sink *s, struct span name)
 {
+    if (!has_permission(s->scope.vhost, name)) {
+        return;
+    }
     const enum ownership ownership = ownership_of(s, name);
-    if (has_permission(s->scope.vhost, name) && (ownership == USER_OWN || ownership == USER_LEFT_OVER)) {
+    if (ownership == USER_SHARED) {
+        leave_to_other_standby(s, name);
+    } else if (ownership == USER_OWN || ownership == USER_LEFT_OVER) {
         require_same_user(s, name);
         copy_record_remove(s, path_user(name));
         quota_delete_with_user(s->scope.broker, &s->command, name);
@@ -277,11 +303,6 @@ static bool permission_check(struct span name, struct span value, struct buf *wh
                  &(struct broker_permission){.patterns = {r->configure, r->write, r->read}}, why);
     copy_free(r);
     return is_valid;
-}
-
-static void permission_remove(struct copy_sink *s, struct span name)
-{
-    copy_record_remove(s, path_permission(span_str(s->scope.name), name));
 }
 
 static enum copy_result permission_put(struct copy_sink *s, struct span name, struct span value)

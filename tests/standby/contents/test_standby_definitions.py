@@ -1,6 +1,7 @@
 """A standby follows definitions and users, gives its primary no other access, and refuses changes."""
 import json
 import struct
+import threading
 from pathlib import Path
 
 import pytest
@@ -235,6 +236,44 @@ def test_only_standbys_of_one_primary_share_a_copied_user(pair, first_site, seco
         foreign.primary.put(path("permissions", foreign.primary.vhost, "shared"), EVERYTHING)
         assert any("another cluster" in notice for notice in foreign.follow()["notices"])
         assert [row["user"] for row in foreign.standby.rows("list_permissions")] == ["guest"]
+
+
+def test_a_user_is_deleted_although_two_standbys_give_it_up_at_once(pair, first_site, second_site):
+    names, together = [f"leaver{number}" for number in range(3)], threading.Barrier(2)
+
+    def meet_at_next_page(line):
+        def meet(verb, is_answer, *_):
+            if (verb, is_answer) == (METADATA, True):
+                line.change = None
+                together.wait()
+
+        line.change = meet
+
+    with PacketPair(first_site, second_site) as sibling:
+        for each in (pair, sibling):
+            for name in names:
+                add_user(each.primary, name, tags="management")
+            each.follow()
+        for name in names:
+            with pair.line.held(), sibling.line.held():
+                first_site.ctl("n1", "delete_user", name)
+                meet_at_next_page(pair.line)
+                meet_at_next_page(sibling.line)
+            pair.catch_up()
+            sibling.catch_up()
+            assert not has_password(pair.standby, name, "secret")
+
+
+def test_the_link_is_outside_the_connection_limit_of_its_primary(pair):
+    pair.primary.ctl("set_vhost_limits", '{"max-connections": 1}')
+    pair.follow()
+    with pair.primary.connect():
+        pair.line.reset()
+        pair.catch_up()
+        assert not pair.primary.is_open()
+    pair.primary.ctl("set_vhost_limits", '{"max-connections": 0}')
+    pair.promote("--force")
+    pair.primary.await_state("handed_over")
 
 
 def item(action, kind, name=b"", value=b""):
