@@ -555,13 +555,15 @@ def test_shovels_show_their_error_and_move_messages(page, api, cluster):
 
 
 def test_a_standby_is_started_and_promoted(page, api, cluster):
-    primary = Site(cluster, "main-site")
+    primary = Site(cluster, "main_site_with_a_long_name_that_has_no_place_for_a_line_break")
     primary.queue("orders")
     primary.publish("", "orders", b"one")
     page.open("standby")
     page.act("Start a standby", vhost=MARKUP, uri=primary.uri(login="guest:not-the-password"))
     page.see("down", "table")
     assert MARKUP in page.text() and "not-the-password" not in page.text()
+    table = page.find('//*[@class="scroll"]')
+    assert table.get_property("scrollWidth") == table.get_property("clientWidth"), "Promote is out of sight"
     page.expected = ["4\\d\\d"]
     page.act("Promote", refusal="incomplete")
     page.act("Start a standby", vhost=MARKUP, uri=primary.uri())

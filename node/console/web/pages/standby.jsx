@@ -136,7 +136,11 @@ export function StandbyPage() {
     const polled = usePoll("standby");
     /** @type {import("../ui/table.jsx").Column<Standby>[]} */
     const columns = [
-        { label: "Virtual host", cell: (s) => twoLines(<b>{s.vhost}</b>, `${s.role} of ${s.peer}`) },
+        {
+            label: "Virtual host",
+            className: "long-text",
+            cell: (s) => twoLines(<b>{s.vhost}</b>, `${s.role} of ${s.peer}`),
+        },
         {
             label: "State",
             cell: (s) => twoLines(<State state={s.state} />, s.incomplete ? "incomplete" : ""),
@@ -147,7 +151,7 @@ export function StandbyPage() {
             isNumber: true,
             cell: (s) => !isOver(s) && twoLines(duration(s.lag_seconds * 1000), bytes(s.bytes_behind)),
         },
-        { label: "Last error and notices", cell: (s) => <Remarks standby={s} /> },
+        { label: "Last error and notices", className: "long-text", cell: (s) => <Remarks standby={s} /> },
         { label: "", isHidden: !may("administrator"), cell: (s) => <Controls standby={s} /> },
     ];
     return (
