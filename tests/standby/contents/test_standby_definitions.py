@@ -122,6 +122,7 @@ def test_a_deletion_after_the_cut_keeps_the_round_from_removing_anything(pair):
             seen.append((fields["fields"]["is_complete"], list(pair.standby.counts())))
 
     with pair.line.held(METADATA, is_answer=False):
+        assert pair.primary.contents("work", 1) == [b"job"]
         pair.primary.ctl("delete_queue", "work")
         pair.line.change = note_end
     pair.catch_up()
