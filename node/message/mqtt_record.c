@@ -32,6 +32,14 @@ void mqtt_joins_put(struct buf *to, struct span vhost)
     buf_str8(to, vhost);
 }
 
+struct span mqtt_joins_fingerprints(struct span payload)
+{
+    struct reader r = reader_of(payload);
+    reader_u8(&r);
+    reader_str8(&r);
+    return r.is_bad ? span_str("") : span_of(payload.ptr + r.pos, reader_left(&r));
+}
+
 // ---- sessions ----
 
 void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r)

@@ -14,6 +14,7 @@ bool mqtt_topic_fits(struct span topic_or_filter);
 enum mqtt_record_kind { MQTT_SESSIONS, MQTT_RETAINED, MQTT_JOINS, MQTT_RECORD_KINDS };
 struct span mqtt_record_vhost(struct span payload);
 void mqtt_joins_put(struct buf *to, struct span vhost);
+struct span mqtt_joins_fingerprints(struct span payload);  // They follow the vhost, each as a u64.
 
 // ---- sessions ----
 
@@ -32,8 +33,10 @@ enum {
     MQTT_LEFTOVER_WAYS = 3,  // Bit n: its queue for QoS n may hold messages of a subscription that has ended.
     MQTT_HAS_ONE_WAY = 4,    // No message is in both of its queues.
     MQTT_LACKS_FLIGHTS = 8,  // A connection has ended without storing what it had sent at QoS 1.
-    MQTT_ENDED_PASSIVE = 64,  // Its last connection ended when its queues took no acknowledgements.
-    MQTT_HAS_UNSENT = 128,    // What waits at QoS 0 has not been sent, although a promotion has marked it.
+    MQTT_MAY_HAVE_OVERTAKEN = 16,  // It has been sent messages ahead of those of a late node.
+    MQTT_HAS_UNSETTLED = 32,       // It has taken a shared message that its queue may still have.
+    MQTT_ENDED_PASSIVE = 64,       // Its last connection ended when its queues took no acknowledgements.
+    MQTT_HAS_UNSENT = 128,  // What waits at QoS 0 has not been sent, although a promotion has marked it.
 };
 MUST_USE bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out);
 void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r);
@@ -79,6 +82,7 @@ static inline bool mqtt_owed_is_backlog(const struct mqtt_owed *owed)
 {
     return owed->filter_hash <= 1 && owed->rounds == 0 && owed->topic.len == 0;
 }
+enum { MQTT_OWED_MARKS = 2 };  // The `filter_hash` of the entry of node/protocol/mqtt/overtaken.c.
 void mqtt_owed_put(struct buf *to, const struct mqtt_owed *owed);
 bool mqtt_owed_next(struct reader *r, struct mqtt_owed *out);
 

@@ -82,6 +82,8 @@ struct mqtt_source {
     bool has_had_new;        // A message that was not redelivered.
     struct queue_wait wait;  // For what `state` says.
     struct buf shared_filter;
+    struct mqtt_guard joins;  // These two belong to fence.h.
+    struct mqtt_fence *fence;
     enum mqtt_source_state {
         MQTT_SOURCE_RUNNING,
         MQTT_SOURCE_SYNCING,     // It waits until the queue has applied its acknowledgements.
@@ -194,6 +196,8 @@ struct mqtt_client {
     // deliver.c and flights.c
     struct list unsent, flights;  // struct mqtt_flight
     struct list handovers;        // See handover.h.
+    struct list fences;           // See fence.h.
+    struct mqtt_marks *marks;     // See overtaken.c. It is mostly NULL.
     struct map flights_by_id;
     uint64_t unsent_bytes;
     uint32_t sent_count;         // Flights that count against `window`.
@@ -205,6 +209,7 @@ struct mqtt_client {
     uint32_t own_aliases_max;
     uint16_t last_id;
     bool has_unsent_copies;       // As MQTT_HAS_UNSENT.
+    bool has_unsettled;           // As MQTT_HAS_UNSETTLED.
     bool has_stale_flights;       // The inherited ones are not from the end of their connection.
     bool has_releases;            // A flight may be ready for its PUBREL.
     bool has_untaken;             // A source may have `untaken_bytes`.
@@ -236,6 +241,7 @@ struct mqtt_request {
     bool has_majority;   // The gate has had its proof.
     bool has_seen_will;  // The record has had one, which any node may be publishing.
     bool is_present;
+    int64_t ended_at_ms;       // The earlier connection has ended by then.
     uint32_t allowed_count;    // So many stored subscriptions are known to be allowed,
     uint64_t allowed_version;  // as long as they have this hash.
 
@@ -265,6 +271,12 @@ static inline struct broker_caller mqtt_caller(const struct mqtt_client *c)
 static inline bool mqtt_is_closed(const struct mqtt_client *c)
 {
     return c->state >= MQTT_CLOSED;
+}
+
+// For the source of a shared subscription. A member that is unsubscribing takes nothing more.
+static inline bool mqtt_source_is_member(const struct mqtt_source *source)
+{
+    return source && source->shared && !source->consumer.is_lost && !source->consumer.is_queue_gone;
 }
 
 // Whether No Local keeps the message from the subscription.
@@ -528,8 +540,9 @@ struct mqtt_origin {
     uint64_t number;
     uint64_t fingerprint;  // Recognizes the message when it is delivered again. 0 if nothing will.
     bool is_redelivered;
-    bool is_unique;  // No other message has its fingerprint.
-    uint16_t id;     // The packet id that every connection gives it at QoS 1, or 0.
+    bool is_unsettled;  // The session has taken it from a shared queue, which may still have it.
+    bool is_unique;     // No other message has its fingerprint.
+    uint16_t id;        // The packet id that every connection gives it at QoS 1, or 0.
 };
 uint16_t mqtt_queued_id(const struct mqtt_source *source, uint64_t position);  // Gives such an id.
 void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how);

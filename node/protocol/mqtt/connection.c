@@ -3,6 +3,7 @@
 #include "node/connection/admit.h"
 #include "node/connection/client.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/fence.h"
 #include "node/protocol/mqtt/handover.h"
 
 enum {
@@ -178,6 +179,7 @@ static void on_handled(struct connection *conn)
     if (c->state == MQTT_OPEN) {
         mqtt_acks_send(c);
         mqtt_flights_turn(c);
+        mqtt_fences_turn(c);
         mqtt_handovers_turn(c);
         mqtt_deliveries_turn(c);
     }
@@ -267,6 +269,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     list_init(&c->subscriptions);
     list_init(&c->unsent);
     list_init(&c->handovers);
+    list_init(&c->fences);
     list_init(&c->flights);
     list_init(&c->flights_by_age);
     map_init_u64(&c->receipts);

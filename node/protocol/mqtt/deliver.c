@@ -5,6 +5,7 @@
 // delivery at the highest of their QoS.
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
+#include "node/protocol/mqtt/fence.h"
 #include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
 #include "node/protocol/mqtt/trace.h"
@@ -15,8 +16,9 @@ enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of tw
 // What the matching subscriptions ask for. Their ids are in mqtt_service.subscription_ids.
 struct wish {
     bool is_matched, keeps_retain;
-    bool has_scan;   // One of them may still be owed retained messages.
-    bool has_queue;  // One of them is not direct.
+    bool has_scan;     // One of them may still be owed retained messages.
+    bool has_queue;    // One of them is not direct.
+    bool has_queue_1;  // One of them uses the queue for QoS 1.
     uint8_t qos;
     uint32_t steps;  // Of finding them.
 };
@@ -29,6 +31,7 @@ static void add_wish(struct wish *w, const struct mqtt_subscription *sub, const 
     const uint8_t qos = sub->terms.options & MQTT_OPTION_QOS;
     w->is_matched = true;
     w->has_queue |= !sub->node;
+    w->has_queue_1 |= !sub->node && mqtt_queue_qos(&sub->terms) == 1;
     w->has_scan |= sub->scans != NULL;
     w->keeps_retain |= (sub->terms.options & MQTT_OPTION_RETAIN_AS_PUBLISHED) != 0;
     w->qos = qos > w->qos ? qos : w->qos;
@@ -67,6 +70,20 @@ static struct wish own_wish(struct mqtt_client *c, const struct mqtt_message *m)
 static uint8_t qos_of(const struct mqtt_message *m, const struct wish *w)
 {
     return m->qos < w->qos ? m->qos : w->qos;
+}
+
+static bool is_dropped_for_order(struct mqtt_client *c, const struct mqtt_message *m, const struct wish *w,
+                                 enum mqtt_way way)
+{
+    enum mqtt_way present = MQTT_DIRECTLY;
+    if (w->has_queue) {
+        present = w->has_queue_1 ? MQTT_BY_QUEUE_1 : MQTT_BY_QUEUE_0;
+    }
+    if (!mqtt_is_overtaken(c, m, way, way != present) || qos_of(m, w) > 0) {
+        return false;
+    }
+    c->service->counters[MQTT_COUNT_DROPPED]++;
+    return true;
 }
 
 // What an earlier connection has begun to send is completed at its QoS, whatever has become of the
@@ -206,7 +223,7 @@ static void send_direct(struct mqtt_client *c, struct span exchange, const struc
     const bool is_shared = mqtt_fanout_has(c->service, m->payload) && !c->conn.copies_bodies;
     if (is_too_slow(c) || lacks_memory_for(c, m->properties.len + (is_shared ? 0 : m->payload.len))) {
         c->service->counters[MQTT_COUNT_DROPPED]++;
-    } else {
+    } else if (!is_dropped_for_order(c, m, w, MQTT_DIRECTLY)) {
         c->service->counters[MQTT_COUNT_DIRECT]++;
         history_vhost_count(c->session.history, METRIC_DELIVER_NO_ACK, 1);
         if (session_is_tracing(&c->session)) {
@@ -377,6 +394,9 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
     bool is_dropped = is_marked;
     if (is_readable) {
         const bool may_be_handed_over = source->shared && m.qos == 2;
+        if (source->shared && mqtt_fence_holds(source, stored, may_be_handed_over && is_marked)) {
+            return;
+        }
         origin.fingerprint = c->is_lasting || may_be_handed_over ? fingerprint_of(source, &m) : 0;
         origin.is_unique = m.id.connection != 0;
         origin.id = mqtt_queued_id(source, stored->position);
@@ -398,6 +418,9 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
         c->service->counters[MQTT_COUNT_DROPPED]++;
         mqtt_settle(&origin, QUEUE_DISCARD);
         return;
+    }
+    if (w.is_matched && !is_dropped && !source->shared && is_dropped_for_order(c, &m, &w, source->way)) {
+        w.is_matched = false;
     }
     send_message(c, &m, &w, &origin);
     if (w.is_matched && c->sent_count >= c->window) {
@@ -488,6 +511,7 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     source->way = shared ? MQTT_BY_SHARED_QUEUE : (enum mqtt_way)qos;
     if (shared) {
         buf_span_bytes(&source->shared_filter, shared->terms.filter);
+        mqtt_fence_start(source);
     }
     list_init(&source->wait.link);
     map_put(&c->sources, (uintptr_t)source, source);
@@ -529,6 +553,7 @@ void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_a
         subscription_revoke(&source->consumer);  // What is marked as redelivered is not sent at QoS 0.
     }
     mqtt_outbox_forget_source(source);
+    mqtt_fence_end(source);
     mqtt_handovers_forget_source(source);
     mqtt_flights_forget_source(c, source);
     if (source->shared) {

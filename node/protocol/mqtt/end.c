@@ -117,6 +117,7 @@ static void client_free(struct mqtt_client *c)
 {
     mqtt_handovers_free(c);
     mqtt_outbox_free(c);
+    mqtt_marks_free(c);
     list_each(item, &c->subscriptions)
     {
         mqtt_subscription_free(list_entry(item, struct mqtt_subscription, link));

@@ -43,7 +43,7 @@ static_assert((int)SENT == MQTT_FLIGHT_SENT && (int)RECEIVED == MQTT_FLIGHT_RECE
 
 // A flight goes back to RECEIVED if its source ends before the proof.
 static const uint32_t MOVES[] = {
-    [SENT] = MOVE_TO(RECEIVED),
+    [SENT] = MOVE_TO(RECEIVED) | MOVE_TO(COMPLETE),
     [RECEIVED] = MOVE_TO(SETTLED),
     [SETTLED] = MOVE_TO(SYNCING) | MOVE_TO(RELEASED) | MOVE_TO(RECEIVED),
     [SYNCING] = MOVE_TO(RELEASED) | MOVE_TO(RECEIVED),
@@ -374,7 +374,31 @@ static bool must_store_puback(const struct mqtt_flight *f)
 static bool may_be_in_queue(const struct mqtt_client *c, const struct mqtt_flight *f)
 {
     const uint64_t fingerprint = f->origin.fingerprint;
-    return f->is_inherited || (mqtt_is_handed_over(fingerprint) && map_get(&c->inherited, fingerprint));
+    return f->is_inherited || f->origin.is_unsettled ||
+           (mqtt_is_handed_over(fingerprint) && map_get(&c->inherited, fingerprint));
+}
+
+static void drop_oldest(struct mqtt_client *c, enum state state)
+{
+    list_each(item, &c->flights)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->state == state && c->inherited_count > c->service->settings.window_max + INHERITED_SPARE) {
+            flight_free(c, f);
+        }
+    }
+}
+
+// This may free the flight.
+static void keep_fingerprint(struct mqtt_client *c, struct mqtt_flight *f)
+{
+    c->inherited_count += !f->is_inherited;
+    f->is_inherited = true;
+    give_up_id(c, f);
+    move(f, COMPLETE);
+    if (f->origin.is_unsettled) {
+        drop_oldest(c, COMPLETE);
+    }
 }
 
 void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
@@ -395,10 +419,10 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
         f->change = mqtt_session_changed(c);
         c->has_releases = true;
     } else if (p->type == MQTT_PUBCOMP && may_be_in_queue(c, f)) {
-        c->inherited_count += !f->is_inherited;
-        f->is_inherited = true;
-        give_up_id(c, f);
-        move(f, COMPLETE);
+        keep_fingerprint(c, f);
+    } else if (is_refusal && f->origin.owed_to && may_be_in_queue(c, f)) {
+        mqtt_settle(&f->origin, QUEUE_DISCARD);
+        keep_fingerprint(c, f);
     } else {
         if (p->type != MQTT_PUBCOMP) {
             mqtt_settle(&f->origin, is_refusal ? QUEUE_DISCARD : QUEUE_ACK);
@@ -514,17 +538,6 @@ void mqtt_flights_put(const struct mqtt_client *c, struct buf *to)
         buf_u8(to, f->qos);
         buf_u8(to, f->state == SENT || f->state == COMPLETE ? f->state : RECEIVED);
         buf_u64(to, f->origin.fingerprint);
-    }
-}
-
-static void drop_oldest(struct mqtt_client *c, enum state state)
-{
-    list_each(item, &c->flights)
-    {
-        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
-        if (f->state == state && c->inherited_count > c->service->settings.window_max + INHERITED_SPARE) {
-            flight_free(c, f);
-        }
     }
 }
 

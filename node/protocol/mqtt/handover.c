@@ -3,11 +3,10 @@
 // message sent. Any other session needs no copy.
 //
 // A member that leaves between the first two steps keeps its copy, and the queue delivers the message again.
-// The next member drops it if any record has it. It looks once more after a write of its own, which has shown
-// it all earlier ones. Only the member whose acknowledgement the queue has applied drops a stored copy, so
-// two cannot both drop theirs.
+// The next member drops it if any record has it. After its fence (fence.h), no other can still store it.
 #include "node/protocol/mqtt/handover.h"
 #include "node/base/moves.h"
+#include "node/protocol/mqtt/fence.h"
 #include "node/protocol/mqtt/outbox.h"
 
 enum { STORED_BYTES_MAX = 64 << 10 };  // No further one begins while the record has so much of messages.
@@ -27,7 +26,7 @@ static const uint32_t MOVES[] = {
     [PINNING] = MOVE_TO(COPYING),
     [COPYING] = MOVE_TO(SAVING),
     [SAVING] = MOVE_TO(SETTLED) | MOVE_TO(TAKEN),
-    [SETTLED] = MOVE_TO(SYNCING) | MOVE_TO(TAKEN),
+    [SETTLED] = MOVE_TO(SYNCING),
     [SYNCING] = MOVE_TO(TAKEN),
     [TAKEN] = MOVE_TO(SENT),
     [SENT] = 0,
@@ -40,8 +39,9 @@ struct handover {
     enum state state;
     struct mqtt_origin origin;  // Its source is NULL once that has ended.
     uint64_t fingerprint, filter_hash;
-    uint64_t change;    // While it is PINNING or SAVING, for mqtt_client.saved.
-    bool is_in_record;  // A write of the session has had it.
+    uint64_t change;    // While it is PINNING, for mqtt_client.saved.
+    bool is_offered;    // A write of the session has had it.
+    bool is_in_record;  // Such a write has succeeded.
     struct buf record;  // As that of a retained message. It counts in mqtt_client.unsent_bytes until SENT.
     struct buf stored;  // What the session keeps: the same, its head, or nothing.
     struct queue_wait wait;
@@ -116,6 +116,12 @@ static void count(struct map *counts, uint64_t fingerprint, int sign)
     }
 }
 
+static uint64_t next_flight(struct reader *flights)
+{
+    reader_u32(flights);  // The packet id, the QoS and the state.
+    return reader_u64(flights);
+}
+
 void mqtt_handovers_count(struct map *counts, const struct mqtt_session_record *record, int sign)
 {
     struct reader r = reader_of(record->outbox);
@@ -125,28 +131,77 @@ void mqtt_handovers_count(struct map *counts, const struct mqtt_session_record *
         }
     }
     for (r = reader_of(record->flights); !r.is_bad && reader_left(&r) > 0;) {
-        reader_u32(&r);  // The packet id, the QoS and the state.
+        count(counts, next_flight(&r), sign);
+    }
+}
+
+void mqtt_handovers_put_left(const struct mqtt_session_record *record, struct buf *to)
+{
+    for (struct reader r = reader_of(record->flights); !r.is_bad && reader_left(&r) > 0;) {
+        const uint64_t fingerprint = next_flight(&r);
+        if (mqtt_is_handed_over(fingerprint)) {
+            buf_u64(to, fingerprint);
+        }
+    }
+}
+
+void mqtt_handovers_count_left(struct map *counts, struct span fingerprints, int sign)
+{
+    for (struct reader r = reader_of(fingerprints); !r.is_bad && reader_left(&r) > 0;) {
         count(counts, reader_u64(&r), sign);
     }
 }
 
-// `own` is how often this delivery itself is in a record.
-static bool is_taken(const struct mqtt_origin *origin, uintptr_t own)
+bool mqtt_handover_is_taken(const struct mqtt_origin *origin)
 {
     const struct mqtt_client *c = origin->source->client;
     if (!origin->is_redelivered) {
         return false;
     }
     const struct mqtt_vhost_records *v = map_get_bytes(&c->service->store.vhosts, c->session.vhost_name);
-    return v && (uintptr_t)map_get(&v->handed_over, fingerprint_of(origin)) > own;
+    return v && map_get(&v->handed_over, fingerprint_of(origin));
 }
 
-bool mqtt_handover_is_taken(const struct mqtt_origin *origin)
+// Only the record tells whether a write that has reported an error took place. One that is still on its way
+// conflicts with the next.
+static void note_stored(struct mqtt_client *c)
 {
-    return is_taken(origin, 0);
+    bool has_offered = false;
+    list_each(item, &c->handovers)
+    {
+        const struct handover *h = list_entry(item, struct handover, link);
+        has_offered |= h->is_offered && !h->is_in_record;
+    }
+    struct mqtt_session_record record;
+    if (!has_offered || c->saving != 0 || !mqtt_session_own_record(c, &record)) {
+        return;
+    }
+    struct map stored;
+    map_init_u64(&stored);
+    record.flights.len = 0;
+    mqtt_handovers_count(&stored, &record, 1);
+    list_each(item, &c->handovers)
+    {
+        struct handover *h = list_entry(item, struct handover, link);
+        h->is_in_record |= h->is_offered && map_get(&stored, h->fingerprint);
+    }
+    map_deinit(&stored);
 }
 
 // ---- the steps ----
+
+// Only the queue can dead-letter a message that the client refuses, so it has to keep that.
+static bool has_dead_letter_exchange(const struct mqtt_source *source)
+{
+    struct broker_vhost *v = session_vhost(&source->client->session);
+    const struct broker_queue *q = v ? broker_queue_find(v, source->consumer.queue_name) : NULL;
+    if (!q) {
+        return false;
+    }
+    struct queue_settings settings;
+    broker_queue_settings(q, &settings);
+    return settings.dead_lettering != QUEUE_DEAD_LETTER_NONE;
+}
 
 bool mqtt_handover_begin(const struct mqtt_origin *origin, const struct mqtt_message *m)
 {
@@ -155,7 +210,8 @@ bool mqtt_handover_begin(const struct mqtt_origin *origin, const struct mqtt_mes
     const size_t bytes = m->properties.len + m->payload.len;
     bool is_received;
     if (!mqtt_routes_one_way(c->service) || mqtt_flight_inherited_qos(c, origin, &is_received) > 0 ||
-        (c->is_lasting && mqtt_sessions_are_overfull(c->service, vhost, bytes))) {
+        (c->is_lasting && mqtt_sessions_are_overfull(c->service, vhost, bytes)) ||
+        has_dead_letter_exchange(origin->source)) {
         return false;
     }
     struct handover *h = mem_alloc(sizeof(*h));
@@ -172,15 +228,6 @@ bool mqtt_handover_begin(const struct mqtt_origin *origin, const struct mqtt_mes
     return true;
 }
 
-static void save(struct handover *h, enum state next)
-{
-    move(h, next);
-    if (h->origin.is_redelivered) {
-        mqtt_session_needs_record(h->client);
-    }
-    h->change = mqtt_session_changed(h->client);
-}
-
 static void store(struct handover *h)
 {
     const struct mqtt_client *c = h->client;
@@ -194,7 +241,8 @@ static void store(struct handover *h)
         buf_span_bytes(&h->stored, buf_span(&h->record));
     }
     budget_charge(h->service->shared->budget, BUDGET_OUTPUT, h->stored.len);
-    save(h, is_pinned ? PINNING : SAVING);
+    move(h, is_pinned ? PINNING : SAVING);
+    h->change = is_pinned ? mqtt_session_changed(h->client) : 0;
 }
 
 static void on_copied(void *ctx, const struct meta_result *result)
@@ -205,7 +253,8 @@ static void on_copied(void *ctx, const struct meta_result *result)
         destroy(h);
         return;
     }
-    save(h, SAVING);
+    move(h, SAVING);
+    mqtt_schedule(h->client);
     if (result->rc != RC_OK) {  // The end of its source gives it back before that write.
         mqtt_close(h->client, MQTT_FAILED, "its session cannot be stored with a shared message");
     }
@@ -219,11 +268,17 @@ static void copy(struct handover *h)
                                  h);
 }
 
-// A member that is unsubscribing takes nothing more.
-static bool may_advance(const struct handover *h)
+static void advance_saving(struct handover *h)
 {
-    const struct mqtt_source *source = h->origin.source;
-    return source && source->shared && !source->consumer.is_lost && !source->consumer.is_queue_gone;
+    struct mqtt_client *c = h->client;
+    if (h->is_in_record || !c->is_lasting) {
+        mqtt_settle(&h->origin, QUEUE_ACK);
+        move(h, SETTLED);
+    } else if (!mqtt_fence_is_current(h->origin.source)) {
+        mqtt_fence_renew(h->origin.source);
+    } else if (c->saving == 0) {
+        mqtt_session_changed(c);
+    }
 }
 
 static void store_and_settle(struct mqtt_client *c)
@@ -233,7 +288,8 @@ static void store_and_settle(struct mqtt_client *c)
     list_each(item, &c->handovers)
     {
         struct handover *h = list_entry(item, struct handover, link);
-        if (h->state == WAITING && (begun >= c->window || bytes >= STORED_BYTES_MAX || !may_advance(h))) {
+        const bool may_advance = mqtt_source_is_member(h->origin.source);
+        if (h->state == WAITING && (begun >= c->window || bytes >= STORED_BYTES_MAX || !may_advance)) {
             return;
         }
         if (h->state == WAITING) {
@@ -241,14 +297,13 @@ static void store_and_settle(struct mqtt_client *c)
         }
         begun++;
         bytes += h->stored.len;
-        if (!may_advance(h) || h->change > c->saved) {
+        if (!may_advance || h->change > c->saved) {
             continue;
         }
         if (h->state == PINNING && mqtt_retained_may_write(c)) {
             copy(h);
         } else if (h->state == SAVING) {
-            mqtt_settle(&h->origin, QUEUE_ACK);
-            move(h, SETTLED);
+            advance_saving(h);
         }
     }
 }
@@ -265,14 +320,12 @@ static void on_synced(struct queue_wait *w)
     }
 }
 
-static void send_or_drop(struct handover *h)
+static void send_taken(struct handover *h)
 {
     struct mqtt_client *c = h->client;
     const struct mqtt_source *source = h->origin.source;
-    if (source && is_taken(&h->origin, c->is_lasting)) {
-        drop(h);
-        return;
-    }
+    const bool is_unsettled = !source && c->is_lasting;
+    c->has_unsettled |= is_unsettled;
     release_record(h);
     struct buf record = h->record;
     h->record = (struct buf){0};
@@ -280,18 +333,27 @@ static void send_or_drop(struct handover *h)
     const struct mqtt_message m = head_of(&record).message;
     mqtt_deliver_retained(
         c, source ? source->shared : NULL, &m,
-        &(struct mqtt_origin){.owed_to = c, .fingerprint = h->fingerprint, .is_unique = true});
+        &(struct mqtt_origin){
+            .owed_to = c, .fingerprint = h->fingerprint, .is_unsettled = is_unsettled, .is_unique = true});
     buf_deinit(&record);
 }
 
 // All are settled before the first wait, so that they share one command.
 void mqtt_handovers_turn(struct mqtt_client *c)
 {
+    note_stored(c);
     store_and_settle(c);
     bool is_next = true;
     list_each(item, &c->handovers)
     {
         struct handover *h = list_entry(item, struct handover, link);
+        if (h->state == SAVING && !h->origin.source && c->saving == 0) {
+            if (!h->is_in_record) {
+                drop(h);
+                continue;
+            }
+            move(h, TAKEN);
+        }
         if (h->state == SETTLED) {
             move(h, SYNCING);
             h->wait.done = on_synced;
@@ -301,7 +363,7 @@ void mqtt_handovers_turn(struct mqtt_client *c)
         }
         is_next &= h->state >= TAKEN && c->state == MQTT_OPEN;
         if (is_next && h->state == TAKEN) {
-            send_or_drop(h);
+            send_taken(h);
         }
     }
 }
@@ -320,24 +382,25 @@ void mqtt_handover_settle(struct mqtt_client *c, uint64_t fingerprint)
     }
 }
 
-// What a record may have shown to other members stays with the session.
+// One that a write has had stays with the session if that write succeeds.
 void mqtt_handovers_forget_source(struct mqtt_source *source)
 {
     struct mqtt_client *c = source->client;
+    note_stored(c);
     list_each(item, &c->handovers)
     {
         struct handover *h = list_entry(item, struct handover, link);
         if (h->origin.source != source) {
             continue;
         }
-        if (h->state <= SAVING && !h->is_in_record) {
+        if (h->state <= SAVING && !h->is_offered) {
             drop(h);
             continue;
         }
-        if (h->state == SAVING && h->change <= c->saved) {
+        if (h->state == SAVING && h->is_in_record) {
             mqtt_settle(&h->origin, QUEUE_ACK);
         }
-        if (h->state < TAKEN) {
+        if (h->state == SYNCING && (mqtt_is_closed(c) || !subscription_is_settling(&source->consumer))) {
             list_remove(&h->wait.link);
             move(h, TAKEN);
         }
@@ -353,19 +416,29 @@ void mqtt_handovers_free(struct mqtt_client *c)
     }
 }
 
-// A pin whose parts are not complete has no fingerprint, so it stands for no message.
-void mqtt_handovers_put(struct mqtt_client *c, struct buf *to)
+// An entry without a fingerprint stands for no message, and only pins its parts.
+void mqtt_handovers_put(struct mqtt_client *c, struct buf *to, struct buf *guards)
 {
+    note_stored(c);
+    const struct mqtt_source *guarded = NULL;
     list_each(item, &c->handovers)
     {
         struct handover *h = list_entry(item, struct handover, link);
-        if (h->state == WAITING) {
-            return;
+        const struct mqtt_source *source = h->origin.source;
+        if (h->state == WAITING || (!source && !h->is_in_record)) {
+            continue;
         }
-        h->is_in_record = h->state >= SAVING;
-        mqtt_owed_put(to, &(struct mqtt_owed){.filter_hash = h->filter_hash,
-                                              .fingerprint = h->is_in_record ? h->fingerprint : 0,
-                                              .topic = head_of(&h->stored).message.topic,
-                                              .record = buf_span(&h->stored)});
+        const bool is_offered = h->state == SAVING && !h->is_in_record && mqtt_source_is_member(source) &&
+                                mqtt_fence_is_current(source);
+        if (is_offered && source != guarded) {
+            buf_bytes(guards, &source->joins, sizeof(source->joins));
+            guarded = source;
+        }
+        h->is_offered |= is_offered;
+        mqtt_owed_put(to,
+                      &(struct mqtt_owed){.filter_hash = h->filter_hash,
+                                          .fingerprint = h->is_in_record || is_offered ? h->fingerprint : 0,
+                                          .topic = head_of(&h->stored).message.topic,
+                                          .record = buf_span(&h->stored)});
     }
 }

@@ -17,6 +17,8 @@
 //
 // A publisher can also leave such a node, and its next message takes the new way. So the messages of other
 // nodes wait for a flush too, but one is enough for all that their queue has.
+//
+// All of this only saves messages. overtaken.c drops those that are out of order nevertheless.
 #include "node/protocol/mqtt/outbox.h"
 #include "node/queue/queue_slow.h"
 
@@ -61,6 +63,7 @@ static void add_backlogs(struct mqtt_outbox *o)
         }
     }
     o->flush_index = index;
+    o->has_late_backlogs = true;
     o->holds_direct |= (o->late_ways & QUEUE_WAYS) != 0;
     o->late_ways = 0;
     uint32_t pos = 0;

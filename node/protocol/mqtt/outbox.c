@@ -125,17 +125,27 @@ struct early {
     struct queue_message message;
 };
 
+size_t mqtt_delivery_bytes(const struct queue_message *m)
+{
+    return m->exchange.len + m->routing_key.len + m->header.len + m->body.len;
+}
+
+struct queue_message mqtt_copy_delivery(void *to, const struct queue_message *m)
+{
+    struct queue_message copy = *m;
+    uint8_t *at = to;
+    copy.exchange = mqtt_copy_span(&at, m->exchange);
+    copy.routing_key = mqtt_copy_span(&at, m->routing_key);
+    copy.header = mqtt_copy_span(&at, m->header);
+    copy.body = mqtt_copy_span(&at, m->body);
+    return copy;
+}
+
 static void keep_early(struct mqtt_outbox *o, enum mqtt_way way, const struct queue_message *m)
 {
-    const size_t bytes =
-        sizeof(struct early) + m->exchange.len + m->routing_key.len + m->header.len + m->body.len;
+    const size_t bytes = sizeof(struct early) + mqtt_delivery_bytes(m);
     struct early *e = mem_alloc(bytes);
-    *e = (struct early){.bytes = bytes, .message = *m};
-    uint8_t *at = (uint8_t *)(e + 1);
-    e->message.exchange = mqtt_copy_span(&at, m->exchange);
-    e->message.routing_key = mqtt_copy_span(&at, m->routing_key);
-    e->message.header = mqtt_copy_span(&at, m->header);
-    e->message.body = mqtt_copy_span(&at, m->body);
+    *e = (struct early){.bytes = bytes, .message = mqtt_copy_delivery(e + 1, m)};
     list_add_tail(&o->early[way], &e->link);
     o->early_count[way]++;
     o->early_bytes += bytes;
@@ -284,6 +294,8 @@ void mqtt_outbox_turn(struct mqtt_client *c)
     o->holds_direct = o->has_dropped = false;
     o->lacks_flights = false;
     o->missed_ways = o->late_ways;
+    o->has_late_backlogs &= o->late_ways != 0;
+    o->may_have_overtaken &= o->late_ways != 0;
     o->has_sent_late &= o->late_ways != 0;
     if (!list_is_empty(&o->unacknowledged) || o->late_ways != 0) {
         return;
@@ -377,6 +389,7 @@ static void load_entry(struct loading *l, const struct mqtt_owed *owed)
     } else if (sub && owed->rounds > 0 && !mqtt_filter_is_shared(sub->terms.filter)) {
         mqtt_scan_load(sub, owed);
     } else if (map_get(&l->retained, owed->fingerprint) && mqtt_is_handed_over(owed->fingerprint)) {
+        l->client->has_unsettled = true;
         map_put(&l->client->inherited, owed->fingerprint, l->client);
         load_resend(l, owed->fingerprint, false);
     } else if (sub && map_get(&l->retained, owed->fingerprint)) {

@@ -66,6 +66,10 @@ struct mqtt_outbox {
     uint64_t
         checked[MQTT_SESSION_QUEUES];  // Positions that they had before the other ways were last counted.
 
+    // overtaken.c. Both end with `missed_ways`.
+    bool has_late_backlogs;   // Some have been added for a late node.
+    bool may_have_overtaken;  // As MQTT_MAY_HAVE_OVERTAKEN.
+
     // resend.c
     struct list unacknowledged;  // Retained messages that this connection has sent.
     size_t kept_bytes;           // Of those, and of the entries like them.
@@ -104,6 +108,9 @@ void mqtt_outbox_turn(struct mqtt_client *c);
 void mqtt_outbox_put(const struct mqtt_client *c, struct buf *to);
 void mqtt_outbox_load(struct mqtt_client *c, struct span stored);  // After the subscriptions and flights.
 void mqtt_outbox_free(struct mqtt_client *c);
+// The spans of the copy lie at `to`, which has room for so many bytes.
+size_t mqtt_delivery_bytes(const struct queue_message *m);
+struct queue_message mqtt_copy_delivery(void *to, const struct queue_message *m);
 
 // Each kind has a function `advance` for the first entry, which returns false if it has to wait.
 
@@ -161,6 +168,16 @@ bool mqtt_late_must_follow(struct mqtt_outbox *o, enum mqtt_way way, const struc
 bool mqtt_late_loses_direct(const struct mqtt_outbox *o, uint32_t node, bool has_queue);
 bool mqtt_late_has_node(const struct mqtt_outbox *o, uint32_t node);
 void mqtt_late_put(const struct mqtt_outbox *o, struct buf *to);
+
+// ---- overtaken.c ----
+
+// For a live message whose turn it is: whether a later one of its publisher and topic may have been sent. If
+// not, it counts as sent. `is_former_way` says that its topic now takes another way.
+bool mqtt_is_overtaken(struct mqtt_client *c, const struct mqtt_message *m, enum mqtt_way way,
+                       bool is_former_way);
+void mqtt_marks_put(const struct mqtt_client *c, struct buf *to);  // For the connection's last write.
+void mqtt_marks_load(struct mqtt_client *c, const struct mqtt_session_record *record, int64_t ended_at_ms);
+void mqtt_marks_free(struct mqtt_client *c);
 
 // ---- retained_send.c ----
 

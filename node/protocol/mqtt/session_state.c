@@ -142,7 +142,7 @@ static void on_saved(void *ctx, const struct meta_result *result)
 // A client that was never accepted has not loaded all of the state, and leaves it as it is.
 static void save(struct mqtt_client *c, struct mqtt_session_change change, struct mqtt_session_record record)
 {
-    struct buf subscriptions = {0}, receipts = {0}, flights = {0}, outbox = {0};
+    struct buf subscriptions = {0}, receipts = {0}, flights = {0}, outbox = {0}, guards = {0};
     if (c->was_accepted) {
         list_each(item, &c->subscriptions)
         {
@@ -158,10 +158,19 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
         mqtt_flights_put(c, &flights);
         record.receipts = buf_span(&receipts);
         record.flights = buf_span(&flights);
-        mqtt_handovers_put(c, &outbox);  // They must be resent before a backlog lets new ones pass.
+        // They must be resent before a backlog lets new ones pass.
+        mqtt_handovers_put(c, &outbox, &guards);
+        change.guards = buf_span(&guards);
         mqtt_outbox_put(c, &outbox);
+        if (record.offline_since_ms != 0) {
+            mqtt_marks_put(c, &outbox);
+        }
         record.outbox = buf_span(&outbox);
         record.flags = c->leftover_ways | (c->has_one_way ? MQTT_HAS_ONE_WAY : 0);
+        record.flags |= c->has_unsettled ? MQTT_HAS_UNSETTLED : 0;
+        if (c->outbox && c->outbox->may_have_overtaken) {
+            record.flags |= MQTT_MAY_HAVE_OVERTAKEN;
+        }
         if (c->outbox && c->outbox->lacks_flights) {
             record.flags |= MQTT_LACKS_FLIGHTS;
         }
@@ -177,6 +186,7 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
     buf_deinit(&receipts);
     buf_deinit(&flights);
     buf_deinit(&outbox);
+    buf_deinit(&guards);
 }
 
 // A QoS 2 message waits for the write. The write goes on when the connection is closed.

@@ -6,6 +6,7 @@
 #include "node/protocol/mqtt/handover.h"
 
 enum { WRITE_TIMEOUT_MS = 10000 };
+enum { LEFT_FINGERPRINTS_MAX = 2048 };  // In one record. The oldest go first.
 
 static const char *const kind_names[MQTT_RECORD_KINDS] = {"sessions", "retained", "joins"};
 
@@ -32,6 +33,8 @@ static void count_messages(struct mqtt_service *s, struct mqtt_vhost_records *v,
         mqtt_receipts_count_doubts(&s->store.in_doubt, session.receipts, sign);
         mqtt_pins_count(s, v, session.outbox, sign);
         mqtt_handovers_count(&v->handed_over, &session, sign);
+    } else if (record->kind == MQTT_JOINS) {
+        mqtt_handovers_count_left(&v->handed_over, mqtt_joins_fingerprints(record->payload), sign);
     }
 }
 
@@ -370,6 +373,37 @@ static void add_session_change(struct meta_command *command, const struct mqtt_s
     }
 }
 
+static void add_guard(struct meta_command *command, const struct mqtt_guard *guard)
+{
+    const struct meta_path path = mqtt_store_path(MQTT_JOINS, &guard->key);
+    meta_require(command, &path, guard->version != 0 ? META_IF_VERSION : META_IF_ABSENT, guard->version);
+}
+
+// A queue may still have shared messages that an ending session was sent, and no other member may get them.
+// Their fingerprints go to a record of joins without a queue. A vhost has 16, so that few writers conflict.
+static void leave_fingerprints(struct mqtt_service *s, struct meta_command *command,
+                               const struct mqtt_record *ended)
+{
+    struct mqtt_session_record session;
+    if (!mqtt_session_record_read(ended->payload, &session) || !(session.flags & MQTT_HAS_UNSETTLED) ||
+        session.flights.len == 0) {
+        return;
+    }
+    struct mqtt_guard guard = {.key = mqtt_key_for(session.vhost, span_of(ended->key.digits, 1))};
+    const struct mqtt_record *old = mqtt_store_find(s, session.vhost, MQTT_JOINS, &guard.key);
+    struct buf payload = {0};
+    mqtt_joins_put(&payload, session.vhost);
+    const size_t bytes_max = payload.len + LEFT_FINGERPRINTS_MAX * sizeof(uint64_t);
+    mqtt_handovers_put_left(&session, &payload);
+    if (old) {
+        guard.version = old->version;
+        buf_span_bytes(&payload, mqtt_joins_fingerprints(old->payload));
+    }
+    add_guard(command, &guard);
+    mqtt_store_put(command, MQTT_JOINS, &guard.key, span_of(payload.ptr, min_u64(payload.len, bytes_max)));
+    buf_deinit(&payload);
+}
+
 void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change *change, meta_done_fn *done,
                         void *ctx)
 {
@@ -385,6 +419,12 @@ void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change
         w->will = mqtt_will_begin(s, change, &command);
     }
     const bool retains_will = command.ops_count > 1;
+    for (size_t at = 0; at < change->guards.len; at += sizeof(struct mqtt_guard)) {
+        add_guard(&command, (const struct mqtt_guard *)(change->guards.ptr + at));
+    }
+    if (change->old && change->leaves_shared_queues) {
+        leave_fingerprints(s, &command, change->old);
+    }
     if (change->is_answered || (change->record && !change->old) || retains_will) {
         mqtt_store_submit_answered(s, &command, on_session_written, w);
     } else {

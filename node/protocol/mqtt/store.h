@@ -91,12 +91,19 @@ bool mqtt_sessions_are_overfull(const struct mqtt_service *s, struct span vhost,
 void mqtt_session_queue_delete(struct mqtt_service *s, struct broker_vhost *v, const struct broker_queue *q,
                                const struct mqtt_key *key, broker_done_fn *done, void *ctx);
 
+// A condition on a record of joins.
+struct mqtt_guard {
+    struct mqtt_key key;
+    uint64_t version;  // 0: there is no record.
+};
+
 struct mqtt_session_change {
     const struct mqtt_key *key;
     struct span vhost, client_id;
     const struct mqtt_record *old;             // The change fails unless this is what is stored. May be NULL.
     const struct mqtt_session_record *record;  // NULL deletes the old one,
     bool keeps_old;                            // unless this is set.
+    struct span guards;                        // An array of struct mqtt_guard, which must all hold.
     // What the one writer that succeeds does: it publishes this will, which may be empty, and it may take the
     // old session out of its shared subscriptions.
     struct span will;

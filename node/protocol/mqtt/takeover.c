@@ -184,7 +184,9 @@ static void load(struct mqtt_client *c)
     mqtt_flights_load(c, record.flights);
     c->leftover_ways = record.flags & MQTT_LEFTOVER_WAYS;
     c->has_unsent_copies = (record.flags & MQTT_HAS_UNSENT) && !(record.flags & MQTT_LACKS_FLIGHTS);
+    c->has_unsettled = (record.flags & MQTT_HAS_UNSETTLED) != 0;
     mqtt_outbox_load(c, record.outbox);
+    mqtt_marks_load(c, &record, c->request->ended_at_ms);
     if ((record.flags & MQTT_LACKS_FLIGHTS) && mqtt_routes_one_way(c->service)) {
         mqtt_resend_add_unstored(c);
     }
@@ -254,6 +256,8 @@ static void write_record(struct mqtt_client *c, const struct earlier *e)
     if (is_present && e->stored && record.offline_since_ms == 0) {
         record.flags |= MQTT_LACKS_FLIGHTS;
     }
+    c->request->ended_at_ms =
+        record.offline_since_ms != 0 ? record.offline_since_ms : mqtt_time_ms(c->service);
     mqtt_session_sign(c, &record);
     record.will = c->is_lasting ? buf_span(&c->will) : span_str("");
     mqtt_wait(c, after_writing);
@@ -375,10 +379,6 @@ static bool is_behind(const struct mqtt_client *c)
 static void after_gate(struct mqtt_client *c)
 {
     c->request->has_majority = c->rc == RC_OK;
-    if (c->rc != RC_OK && is_behind(c) && mqtt_sees_majority(c->service)) {
-        mqtt_close(c, MQTT_UNAVAILABLE, "this node cannot catch up with the metadata of the others");
-        return;
-    }
     begin(c);
 }
 

@@ -25,6 +25,15 @@ static inline void run_verb(const char *verb, const char *first, const char *sec
     ck_assert_msg(has_succeeded, "%s has failed", verb);
 }
 
+static inline void set_policy(const char *pattern, const char *definition)
+{
+    bool has_succeeded = false;
+    world_command(fixture.world, 1, world_request("set_policy", "p", pattern, definition, NULL), on_answer,
+                  &has_succeeded);
+    wait_ms(2000);
+    ck_assert(has_succeeded);
+}
+
 static inline struct peer *open_hub(uint32_t node, uint16_t receive_max)
 {
     return mqtt_open((struct login){node, "hub", true, .receive_max = receive_max});

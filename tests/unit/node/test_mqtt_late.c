@@ -403,18 +403,31 @@ START_TEST(a_publisher_keeps_its_order_when_it_reconnects_from_a_node_that_lacks
 }
 END_TEST
 
-START_TEST(a_node_that_cannot_catch_up_with_the_others_sends_a_returning_client_away)
+// With _i the groups take turns, and otherwise each has one message in flight.
+START_TEST(messages_of_groups_keep_their_packet_ids_when_their_node_dies)
 {
-    begin(false);
-    wait_ms(3000);  // All nodes become voters.
-    struct peer *hub = open_hub(2, 0);
-    set_qos(hub, 0);
-    ck_assert(world_stall_thread(fixture.world, 3, "meta", 40000 * SIM_MS));
-    subscribe(hub, "a", 1);
-    wait_ms(20000);
-    ck_assert_uint_eq(mqtt_expect(mqtt_dial((struct login){3, .id = "p"}), MQTT_CONNACK), MQTT_UNAVAILABLE);
-    wait_ms(25000);
-    mqtt_open((struct login){3, .id = "p"});
+    static const char *const topics[] = {"a", "a", "a", "b", "b", "c"};
+    begin(true);
+    set_policy("qos1", _i ? "{\"message-group-by\": \"routing-key\", \"message-group-mode\": \"fair\"}"
+                          : "{\"message-group-by\": \"routing-key\"}");
+    struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "+", 1);
+    for (unsigned i = 0; i < 6; i++) {
+        publish_numbers(publisher, topics[i], i, i + 1, 1);
+    }
+    take(hub, &(struct taken){0}, 1);
+    wait_ms(1000);
+    const struct peer *again = resume_after_death(false, 0);
+    uint16_t ids[2][6] = {0};
+    for (size_t i = 0; i < 2; i++) {
+        size_t pos = 0, count = 0;
+        for (struct packet p; (p = mqtt_next(i ? again : hub, &pos)).type != 0; count++) {
+            ck_assert_uint_eq(p.publish.is_duplicate, i);
+            ids[i][number_in(p.publish.payload)] = p.publish.id;
+        }
+        ck_assert_uint_eq(count, _i ? 5 : 3);
+    }
+    ck_assert_mem_eq(ids[0], ids[1], sizeof(ids[0]));
     fixture_end();
 }
 END_TEST
@@ -471,7 +484,7 @@ int main(void)
         tests, messages_outside_the_order_of_the_session_keep_their_packet_ids_when_their_node_dies, 0, 2);
     tcase_add_loop_test(tests, a_publisher_keeps_its_order_when_it_reconnects_from_a_node_that_lacks_a_change,
                         0, 4);
-    tcase_add_test(tests, a_node_that_cannot_catch_up_with_the_others_sends_a_returning_client_away);
+    tcase_add_loop_test(tests, messages_of_groups_keep_their_packet_ids_when_their_node_dies, 0, 2);
     tcase_add_loop_test(tests, a_stopped_worker_of_another_node_delays_no_request, 0, 2);
     tcase_add_loop_test(tests, ordinary_messages_at_qos_1_wait_for_no_write_of_the_session, 0, 2);
     return suite_run("mqtt_late", tests);

@@ -4,6 +4,7 @@
 #include "tests/unit/node/mqtt_hub.h"
 
 #define FILTER "$share/g/w"
+#define QUEUE "mqtt-shared-g/w"
 
 static struct peer *publisher;
 
@@ -32,6 +33,23 @@ static void publish(unsigned count, size_t bytes)
 static struct peer *open_other(bool is_lasting)
 {
     return mqtt_open_subscriber((struct login){3, "other", .is_lasting = is_lasting}, FILTER, 2);
+}
+
+static void expect_each_once(const struct taken *t, unsigned count)
+{
+    uint32_t seen = 0;
+    for (unsigned i = 0; i < t->count; i++) {
+        seen |= 1u << t->numbers[i];
+    }
+    ck_assert_uint_eq(seen, (1u << count) - 1);
+    ck_assert_uint_eq(t->count, count);
+}
+
+static void refuse(struct peer *member)
+{
+    mqtt_put_ack(&member->out, MQTT_5, MQTT_PUBREC, first_publish(member).publish.id, MQTT_FAILED);
+    mqtt_send(member);
+    wait_ms(500);
 }
 
 // The bits of _i choose the death of its node, an UNSUBSCRIBE, and the size. No parts may be left.
@@ -125,12 +143,97 @@ START_TEST(each_message_reaches_one_member_whenever_one_leaves)
         take(hub, &t, NUMBERS_MAX);
         take(other, &t, NUMBERS_MAX);
     }
-    uint32_t seen = 0;
-    for (unsigned i = 0; i < t.count; i++) {
-        seen |= 1u << t.numbers[i];
+    expect_each_once(&t, COUNT);
+    fixture_end();
+}
+END_TEST
+
+// The hub gets its share of the messages, and leaves while the write of its session is on its way.
+static void leave_during_write(struct peer *hub, unsigned count)
+{
+    ck_assert_uint_eq(world_metadata_leader(fixture.world), 1);
+    wait_ms(1000);
+    world_set_link(fixture.world, 1, 2,
+                   (struct world_link){.bits_per_s = 1000000000, .delay_ns = 400 * SIM_MS});
+    publish(count, 8);
+    wait_ms(100);
+    ck_assert_uint_eq(hub->received.len, 0);
+    hang_up(hub);
+}
+
+// _i chooses the other's kind of session and its QoS.
+START_TEST(a_member_that_leaves_during_its_write_shares_no_message_with_the_next)
+{
+    struct peer *hub = begin_with_member(true, 0);
+    struct peer *other =
+        mqtt_open_subscriber((struct login){3, "other", .is_lasting = _i & 1}, FILTER, (uint8_t)(_i / 2));
+    leave_during_write(hub, 6);
+    struct taken t = {0};
+    take(other, &t, NUMBERS_MAX);
+    wait_ms(5000);
+    take(other, &t, NUMBERS_MAX);
+    take(open_hub(1, 0), &t, NUMBERS_MAX);
+    expect_each_once(&t, 6);
+    fixture_end();
+}
+END_TEST
+
+// The queue gives the messages of a frozen node to the other member. That node then wakes up, and finds its
+// deliveries together with the other's writes. _i is the other's QoS.
+START_TEST(a_member_on_a_frozen_node_takes_nothing_that_has_gone_to_the_next)
+{
+    begin(true);
+    wait_ms(3000);  // All nodes become voters.
+    publisher = mqtt_open((struct login){.node = 3});
+    struct peer *other = mqtt_open_subscriber((struct login){3, .id = "other"}, FILTER, (uint8_t)_i);
+    struct peer *hub = open_hub(2, 0);
+    subscribe(hub, FILTER, 2);
+    inject(WORLD_PAUSE, 2, 90000);
+    publish(6, 8);
+    wait_ms(100000);
+    struct taken t = {0};
+    take(other, &t, NUMBERS_MAX);
+    take(open_hub(1, 0), &t, NUMBERS_MAX);
+    expect_each_once(&t, 6);
+    fixture_end();
+}
+END_TEST
+
+// With _i the member refuses the message. Otherwise its session ends.
+START_TEST(a_message_that_its_queue_still_has_goes_to_no_other_after_its_member_is_done)
+{
+    struct peer *hub = begin_with_member(true, 0);
+    hang_up(open_other(true));
+    leave_during_write(hub, 1);
+    wait_ms(5000);
+    world_set_link(fixture.world, 1, 2, (struct world_link){.bits_per_s = 1000000000});
+    run_verb("pause_queue", QUEUE, NULL);
+    hub = open_hub(1, 0);
+    wait_ms(500);
+    ck_assert_uint_eq(first_publish(hub).type, MQTT_PUBLISH);
+    if (_i) {
+        refuse(hub);
+        hang_up(hub);
+    } else {
+        mqtt_open((struct login){1, .id = "hub"});
     }
-    ck_assert_uint_eq(seen, (1u << COUNT) - 1);
-    ck_assert_uint_eq(t.count, COUNT);
+    run_verb("resume_queue", QUEUE, NULL);
+    expect_numbers(open_other(true), 0, 0);
+    fixture_end();
+}
+END_TEST
+
+// With _i the session is persistent.
+START_TEST(a_refused_message_is_dead_lettered)
+{
+    struct peer *hub = begin_with_member(_i, 0);
+    struct peer *reader = mqtt_open_subscriber((struct login){.node = 1}, "dead", 1);
+    set_policy("^mqtt-shared",
+               "{\"dead-letter-exchange\": \"amq.topic\", \"dead-letter-routing-key\": \"dead\"}");
+    publish(1, 8);
+    wait_ms(500);
+    refuse(hub);
+    expect_numbers(reader, 0, 1);
     fixture_end();
 }
 END_TEST
@@ -152,6 +255,11 @@ int main(void)
     tcase_add_loop_test(tests, a_member_gets_its_messages_again_and_no_other_does, 0, 10);
     tcase_add_loop_test(tests, a_session_that_ends_leaves_others_only_what_it_was_not_sent, 0, 4);
     tcase_add_loop_test(tests, each_message_reaches_one_member_whenever_one_leaves, 0, 56);
+    tcase_add_loop_test(tests, a_member_that_leaves_during_its_write_shares_no_message_with_the_next, 0, 6);
+    tcase_add_loop_test(tests, a_member_on_a_frozen_node_takes_nothing_that_has_gone_to_the_next, 1, 3);
+    tcase_add_loop_test(tests, a_message_that_its_queue_still_has_goes_to_no_other_after_its_member_is_done,
+                        0, 2);
+    tcase_add_loop_test(tests, a_refused_message_is_dead_lettered, 0, 2);
     tcase_add_test(tests, more_messages_than_a_record_holds_come_in_their_order);
     return suite_run("mqtt_shared", tests);
 }
