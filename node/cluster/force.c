@@ -248,7 +248,11 @@ static enum rc make_good(struct cluster *n)
 
 enum rc force_repair(struct cluster *n, struct buf *error)
 {
-    if (!n->force.is_on || (n->store != NULL && !is_damaged(n) && n->force.nodes == 1)) {
+    if (!n->force.is_on) {
+        return RC_OK;
+    }
+    // Logs that look sound may have lost their end, or an earlier start has cut them. Only a rescue needs no new id.
+    if (n->config->rescue_file && n->store != NULL && !is_damaged(n) && n->force.nodes == 1) {
         return RC_OK;
     }
     const enum rc rc = make_good(n);
