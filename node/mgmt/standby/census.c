@@ -70,6 +70,10 @@ static void add_node(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct count *c = ctx;
     c->result.transient_messages += wire_number(answer, "transient_messages");
+    if (!wire_is_ok(answer) && !wire_flag(answer, "stopped")) {
+        c->result.silent_nodes++;
+        c->result.silent_node_id = node_id;
+    }
     if (wire_is_ok(answer) && wire_number(answer, "epoch") == c->epoch) {
         for (struct reader r = reader_of(json_attachment(answer)); reader_left(&r) >= sizeof(uint64_t);) {
             map_put(&c->reached, reader_u64(&r), c);

@@ -11,6 +11,8 @@ struct census_result {
     uint32_t coming;                   // The queues among them that have a majority of their members up.
     char example[STANDBY_TEXT_BYTES];  // A sentence about one that is missing.
     uint64_t transient_messages;
+    uint32_t silent_nodes,
+        silent_node_id;  // Those that may be running and have not counted theirs, and one of them.
 };
 typedef void census_fn(void *ctx, const struct census_result *result);
 // A queue that is excluded or not durable is not missed while its members are down. `done` is called later,

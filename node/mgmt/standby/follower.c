@@ -99,6 +99,9 @@ void follower_fail(struct follower *f, Warren__StandbyProgress__Condition condit
     if (f->end == FOLLOWER_GOES_ON) {
         f->progress.fields.condition = condition;
         f->queue[0] = '\0';
+        if (condition == STANDBY_IS(DIVERGED)) {  // It takes an operator, whose command ends the wait.
+            f->rest_ms = (uint32_t)(retry_longest_ns(RETRY_RARELY) / NS_PER_MS);
+        }
         follower_end(f, is_promotion_overdue(f) ? FOLLOWER_GIVES_UP : FOLLOWER_FAILS, why);
     }
 }

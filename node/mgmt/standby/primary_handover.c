@@ -15,8 +15,26 @@ struct left_out {
     struct buf excluded;  // Their names.
     struct reader rest;
     uint32_t asking;
-    uint64_t transient_messages, excluded_messages, uncounted_queues;
+    struct census_result census;
+    uint64_t excluded_messages, uncounted_queues;
 };
+
+static void answer_left_out(const struct left_out *l)
+{
+    json_t *answer = json_pack("{s:i}", "exit", EXIT_OK);
+    wire_set_number(answer, "transient_messages", l->census.transient_messages);
+    wire_set_number(answer, "excluded_messages", l->excluded_messages);
+    wire_set_number(answer, "uncounted_queues", l->uncounted_queues);
+    wire_set_number(answer, "uncounted_nodes", l->census.silent_nodes);
+    if (l->census.silent_nodes > 0) {
+        json_object_set_new(
+            answer, "refusal",
+            json_sprintf(
+                "node %s is unreachable, and may have transient messages. Bring it back or forget it",
+                node_name_of(l->primary->mgmt, l->census.silent_node_id)));
+    }
+    mgmt_answer(l->request, answer);
+}
 
 static void count_excluded(struct left_out *l);
 
@@ -45,10 +63,7 @@ static void count_excluded(struct left_out *l)
         }
     }
     if (l->asking == 0) {
-        mgmt_answer(l->request, json_pack("{s:i, s:I, s:I, s:I}", "exit", EXIT_OK, "transient_messages",
-                                          (json_int_t)l->transient_messages, "excluded_messages",
-                                          (json_int_t)l->excluded_messages, "uncounted_queues",
-                                          (json_int_t)l->uncounted_queues));
+        answer_left_out(l);
         buf_deinit(&l->excluded);
         free(l);
     }
@@ -73,7 +88,7 @@ static void on_listed(void *ctx)
 static void on_census(void *ctx, const struct census_result *result)
 {
     struct left_out *l = ctx;
-    l->transient_messages = result->transient_messages;
+    l->census = *result;
     standby_walk_queues(l->primary->mgmt, l->primary->vhost, note_if_excluded, on_listed, l);
 }
 

@@ -36,7 +36,8 @@ static void describe(struct buf *text, json_t *row)
         buf_printf(text, "Excluded queues: %s\n", wire_text(row, "exclude"));
     }
     if (json_object_get(row, "transient_messages")) {
-        buf_printf(text, "Left out: %llu transient and %s%llu excluded messages\n",
+        buf_printf(text, "Left out: %s%llu transient and %s%llu excluded messages\n",
+                   wire_number(row, "uncounted_nodes") > 0 ? "at least " : "",
                    (unsigned long long)wire_number(row, "transient_messages"),
                    wire_number(row, "uncounted_queues") > 0 ? "at least " : "",
                    (unsigned long long)wire_number(row, "excluded_messages"));
@@ -58,7 +59,8 @@ static void describe(struct buf *text, json_t *row)
 // `left_out` is the primary's answer, or NULL.
 static void report(struct mgmt_request *r, const json_t *left_out, const char *ending)
 {
-    static const char *const COUNTS[] = {"transient_messages", "excluded_messages", "uncounted_queues"};
+    static const char *const COUNTS[] = {"transient_messages", "excluded_messages", "uncounted_queues",
+                                         "uncounted_nodes"};
     struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(request_option(r, "vhost", "/")));
     json_t *row = standby_status_row(r->mgmt, v);
     if (!row) {

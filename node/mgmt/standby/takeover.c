@@ -64,6 +64,9 @@ static void ask_primary(struct follower *f)
 
 static void on_left_out(struct follower *f)
 {
+    if (gives_up_if_refused(f)) {
+        return;
+    }
     const unsigned long long transient = wire_number(f->answer, "transient_messages");
     const unsigned long long excluded = wire_number(f->answer, "excluded_messages");
     const bool is_counted = wire_number(f->answer, "uncounted_queues") == 0;

@@ -45,14 +45,19 @@ static void note_step(struct sim *s, void *is_reached, uint64_t node)
 }
 
 // Returns while that step's packet is on its way.
-static void promote_until(int step, json_t **outcome)
+static void await_step(int step)
 {
     bool is_reached = false;
     world_watch_between_sites(fixture.world, span_str(STEP_TEXTS[step]), note_step, &is_reached);
-    world_command(fixture.world, STANDBY, world_request("promote_standby", NULL), keep_answer, outcome);
     for (const uint64_t end_ms = now_ms() + 10000; !is_reached; wait_ms(1)) {
         ck_assert_uint_lt(now_ms(), end_ms);
     }
+}
+
+static void promote_until(int step, json_t **outcome)
+{
+    world_command(fixture.world, STANDBY, world_request("promote_standby", NULL), keep_answer, outcome);
+    await_step(step);
 }
 
 // A publisher for each type of queue. It connects again after a failure.
@@ -155,6 +160,41 @@ START_TEST(a_planned_promotion_fails_if_a_forced_one_overtakes_it)
 }
 END_TEST
 
+START_TEST(a_running_promotion_takes_no_late_consent)
+{
+    begin_with(1, 1);
+    follow();
+    json_t *outcome = NULL;
+    promote_until(0, &outcome);
+    ck_assert(!TRY_RUN(STANDBY, "promote_standby", "--accept-incomplete"));
+    ck_assert_msg(strstr(last_answer(), "without --accept-incomplete is under way"), "%s", last_answer());
+    await_answer(&outcome);
+    ck_assert_msg(is_ok(answer), "%s", last_answer());
+    sites_end();
+}
+END_TEST
+
+// The node gets its message after the first count, and is silent during the second.
+START_TEST(transient_messages_on_a_silent_node_are_not_taken_for_none)
+{
+    begin_with(3, 1);
+    follow();
+    const uint32_t silent = link_node(PRIMARY) % 3 + 1;
+    struct plain_client *c = client_at(silent);
+    plain_declare(c, "q", KINDS[1].arguments);
+    await_rounds();
+    json_t *outcome = NULL;
+    promote_until(1, &outcome);
+    publish(c, "q", (struct plain_message){.is_transient = true}, 1);
+    await_step(0);
+    inject(WORLD_PAUSE, silent, 30000);
+    await_answer(&outcome);
+    ck_assert_msg(!is_ok(answer) && strstr(last_answer(), "transient"), "%s", last_answer());
+    AWAIT(TRY_RUN(STANDBY, "promote_standby", "--dry-run") && strstr(last_answer(), "at least 0 transient"));
+    sites_end();
+}
+END_TEST
+
 // The deletion comes later in each pass, from the greeting through the first copy to the end of a promotion.
 START_TEST(either_vhost_can_be_deleted_at_any_moment)
 {
@@ -221,6 +261,25 @@ START_TEST(other_commands_succeed_although_the_link_writes_meanwhile)
     ask_across_a_replacement(1, _i ? world_request("recopy_standby", NULL)
                                    : world_request("start_standby", "--uri=amqp://guest:guest@n1/%2F", NULL));
     ck_assert_msg(is_ok(answer), "%s", last_answer());
+    sites_end();
+}
+END_TEST
+
+START_TEST(a_stop_that_is_overtaken_looks_again)
+{
+    begin_with(3, 1);
+    follow();
+    json_t *outcomes[2] = {0};
+    for (uint32_t i = 0; i < 2; i++) {
+        world_command(fixture.world, PRIMARY, world_request("stop_standby", NULL), keep_answer, &outcomes[i]);
+    }
+    int stops = 0;
+    for (int i = 0; i < 2; i++) {
+        await_answer(&outcomes[i]);
+        stops += is_ok(answer);
+        ck_assert_msg(is_ok(answer) || strstr(last_answer(), "has no standby"), "%s", last_answer());
+    }
+    ck_assert_int_eq(stops, 1);
     sites_end();
 }
 END_TEST
@@ -306,6 +365,33 @@ START_TEST(a_stopped_node_does_not_hide_a_wrong_password)
 }
 END_TEST
 
+static void count_greeting(struct sim *s, void *count, uint64_t node)
+{
+    (void)s;
+    (void)node;
+    ++*(int *)count;
+}
+
+START_TEST(a_diverged_standby_calls_seldom_but_obeys_at_once)
+{
+    begin_with(1, 1);
+    follow();
+    RUN(PRIMARY, "stop_standby");
+    AWAIT(status_has(STANDBY, "state", "diverged"));
+    int greetings = 0;
+    for (int i = 0; i < 60; i++) {
+        world_watch_between_sites(fixture.world, span_str("standby_hello"), count_greeting, &greetings);
+        wait_ms(1000);
+    }
+    ck_assert_int_gt(greetings, 0);
+    ck_assert_int_le(greetings, 6);
+    RUN(STANDBY, "recopy_standby");
+    wait_ms(3000);
+    ck_assert_msg(status_has(STANDBY, "state", "following"), "%s", last_answer());
+    sites_end();
+}
+END_TEST
+
 START_TEST(a_message_that_takes_minutes_to_cross_is_sent_once)
 {
     enum { BODY_BYTES = 12000000 };
@@ -338,5 +424,9 @@ int main(void)
     tcase_add_test(t, a_link_leaves_a_node_without_a_majority_and_stays_with_a_sound_one);
     tcase_add_test(t, a_stopped_node_does_not_hide_a_wrong_password);
     tcase_add_loop_test(t, a_message_that_takes_minutes_to_cross_is_sent_once, 0, QUEUES);
+    tcase_add_test(t, a_running_promotion_takes_no_late_consent);
+    tcase_add_test(t, transient_messages_on_a_silent_node_are_not_taken_for_none);
+    tcase_add_test(t, a_stop_that_is_overtaken_looks_again);
+    tcase_add_test(t, a_diverged_standby_calls_seldom_but_obeys_at_once);
     return suite_run("the link of a standby", t);
 }
