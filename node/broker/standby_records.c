@@ -202,6 +202,14 @@ void standby_losses_list(const struct broker_vhost *v, struct buf *names)
     }
 }
 
+void standby_losses_add(struct broker_vhost *v, struct span queue, broker_done_fn *done, void *ctx)
+{
+    struct meta_command c;
+    meta_command_init(&c);
+    standby_note_loss(v, queue, &c);
+    submit_in_vhost(v->broker, v->name, &c, done, ctx);
+}
+
 void standby_losses_forget(struct broker_vhost *v, struct span names, broker_done_fn *done, void *ctx)
 {
     struct meta_command c;

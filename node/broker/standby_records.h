@@ -58,6 +58,7 @@ void broker_standby_act(struct broker *b, const struct standby_guard *g);
 uint64_t standby_losses_version(const struct broker_vhost *v);  // On one worker, it rises with each new note.
 uint32_t standby_losses_count(const struct broker_vhost *v);
 void standby_losses_list(const struct broker_vhost *v, struct buf *names);  // Appends each with buf_str8.
+void standby_losses_add(struct broker_vhost *v, struct span queue, broker_done_fn *done, void *ctx);
 enum { STANDBY_LOSSES_AT_ONCE = 1000 };
 // Deletes the notes of the first STANDBY_LOSSES_AT_ONCE names of such a list, unless one is renewed
 // meanwhile.

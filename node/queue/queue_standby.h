@@ -23,6 +23,9 @@ struct queue_copy_position {
     uint64_t stored;                // The highest id that was stored.
     struct queue_log_end complete;  // The copy has every change of the primary's log up to here.
     uint64_t detail;                // When the newest id for deduplication was taken, as of then.
+    // How many messages the primary's queue has dropped as damaged. The copy has none of them. A write sets
+    // this, and is not refused for it.
+    uint64_t damaged;
 };
 
 struct queue_standby_status {
@@ -48,6 +51,11 @@ MUST_USE enum rc queue_standby_status(struct queue_service *q, const struct queu
 void queue_standby_mark(struct queue_service *q, struct span vhost, uint64_t token);
 void queue_standby_close(struct queue_service *q, uint64_t token);
 void queue_standby_release(struct queue_service *q, uint64_t token);
+
+// On any worker: about how much disk space its leaders keep for messages that have left and are not sent yet.
+uint64_t queue_standby_pinned_bytes(const struct queue_service *q);
+// The parts that keep any are lost, unless their round is only a few seconds old.
+void queue_standby_give_way(struct queue_service *q);
 
 // For any replica, once all nodes have marked. A round may skip the queue if `*quorum` replicas give the end
 // that its position has as `complete`. Returns false if this worker has no replica that counts.
@@ -85,7 +93,8 @@ struct queue_copy_batch {
 // Whether all messages that the queue's part may have are below `bytes` together, which is below 1 MiB.
 bool queue_standby_is_small(struct queue_service *q, uint64_t group, uint64_t bytes);
 // RC_STALE: the queue's part of this cut is lost, and the next round may succeed. RC_CONFLICT: the position
-// is not one of this queue's past, so the primary has lost data. `batch` is NULL after an error.
+// is not one of this queue's past, or a message has been dropped as damaged since. `batch` is NULL after an
+// error.
 typedef void queue_copy_read_fn(void *ctx, enum rc rc, const struct queue_copy_batch *batch);
 MUST_USE enum rc queue_standby_read(struct queue_service *q, const struct queue_target *t,
                                     const struct queue_copy_request *request, queue_copy_read_fn *done,

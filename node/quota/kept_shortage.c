@@ -3,10 +3,12 @@
 //
 // Near an alarm, a survey passes through the workers and counts what the replicas here keep. Worker 0 makes a
 // cut of it, and sends that to every node, because only a leader can remove them. A lost cut is made again.
+// The messages that leaders keep for a slow standby give way by the same rule.
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
+#include "node/queue/queue_standby.h"
 #include "node/quota/parts.h"
 #include <stdlib.h>
 
@@ -70,6 +72,37 @@ static void decide(void *service)
     quota_report_send_cut(q, cut);
 }
 
+// ---- standbys ----
+
+static void unpin_on_worker(void *worker)
+{
+    queue_standby_give_way(((struct quota_worker *)worker)->config->queues);
+}
+
+static uint64_t pinned_bytes_of(const struct quota_worker *w)
+{
+    return atomic_load_explicit(&w->shared_pinned_bytes, memory_order_relaxed);
+}
+
+// A round that loses one part cannot complete, so all of them go.
+static void unpin_if_short(struct quota_service *q, uint64_t now)
+{
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < q->config.workers; i++) {
+        bytes += pinned_bytes_of(&q->workers[i]);
+    }
+    if (bytes == 0 || now < q->shortage.standbys_at ||
+        kept_margin_step(&(struct kept_margin){0}, q->shortage.disk, bytes, 0, now) == 0) {
+        return;
+    }
+    q->shortage.standbys_at = now + QUOTA_CUT_GAP_NS;
+    for (uint32_t i = 0; i < q->config.workers; i++) {
+        if (pinned_bytes_of(&q->workers[i]) > 0) {
+            q->config.post(q->config.ctx, i, unpin_on_worker, &q->workers[i]);
+        }
+    }
+}
+
 // ---- the survey ----
 
 static void pass_on(void *service);
@@ -117,6 +150,7 @@ void quota_service_set_headroom(struct quota_service *q, struct headroom disk, s
     const struct session_service_config *config = q->workers[0].config;
     s->disk = disk;
     s->memory = memory;
+    unpin_if_short(q, now_ns);
     if (now_ns < s->survey_at || !config || !needs_survey(q) ||
         !feature_is_enabled(FEATURE_KEPT_MESSAGES, broker_level(config->broker))) {
         return;

@@ -70,6 +70,7 @@ struct quota_worker {
     struct quota_walk walk;
     bool has_summed;            // Belongs to worker 0: this worker has ended a walk since the last report.
     _Atomic bool shared_keeps;  // It has a replica that keeps messages. Accesses are relaxed.
+    _Atomic uint64_t shared_pinned_bytes;  // Its queue_standby_pinned_bytes. Likewise.
 };
 
 // How kept messages give way to this node's alarms. It belongs to worker 0, apart from the last two fields,
@@ -79,6 +80,7 @@ struct quota_shortage {
     struct kept_margin disk_margin, memory_margin;
     uint64_t survey_at;       // No survey begins before then. It is UINT64_MAX while one is under way.
     uint64_t cut_at, log_at;  // Likewise for a cut, and for a line in the log.
+    uint64_t standbys_at;     // Likewise for asking the rounds of standbys to give way.
     struct kept_survey survey;
     uint32_t next_worker;
 };

@@ -5,6 +5,7 @@
 // closely on its sums. Without a quota there are no rounds.
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/queue/queue_standby.h"
 #include "node/quota/parts.h"
 
 struct quota_service *quota_service_create(const struct quota_service_config *config)
@@ -62,6 +63,10 @@ static bool has_rounds(const struct quota_worker *w)
 void quota_service_turn(struct quota_service *q, uint32_t worker)
 {
     struct quota_worker *w = &q->workers[worker];
+    const uint64_t pinned_bytes = queue_standby_pinned_bytes(w->config->queues);
+    if (pinned_bytes != atomic_load_explicit(&w->shared_pinned_bytes, memory_order_relaxed)) {
+        atomic_store_explicit(&w->shared_pinned_bytes, pinned_bytes, memory_order_relaxed);
+    }
     const bool keeps = queue_service_keeps(w->config->queues);
     if (keeps != atomic_load_explicit(&w->shared_keeps, memory_order_relaxed)) {
         atomic_store_explicit(&w->shared_keeps, keeps, memory_order_relaxed);

@@ -3,12 +3,14 @@ import pytest
 
 from every_type import start
 from standby_sites import bodies, damage_log, own_pair
+from stream_files import damage, file_with
 from waiting import wait_until
 
 
 def test_kept_messages_stay_on_the_primary(pair):
     def kept(site):
-        return site.broker.json("n1", "list_queues", "-p", site.vhost, "messages_kept")[0]["messages_kept"] or 0
+        row, = site.broker.json("n1", "list_queues", "-p", site.vhost, "messages_kept")
+        return row["messages_kept"] or 0
 
     pair.primary.ctl("set_policy", "keep", "q", '{"keep-for": "1h"}')
     pair.primary.queue("q")
@@ -52,3 +54,25 @@ def test_a_message_that_is_damaged_on_the_standby_is_fetched_again(nodes):
         pair.standby.catch_up()
         pair.promote()
         assert pair.standby.contents("q") == sent
+
+
+@pytest.mark.long
+def test_a_stream_that_loses_a_chunk_on_the_standby_is_incomplete_until_it_is_fetched_again():
+    with own_pair(1, 1) as pair:
+        second, sent = pair.standby.broker, [b"first", b"precious", b"last"]
+        pair.primary.queue("stream", kind="stream")
+        for body in sent:
+            pair.primary.publish("", "stream", body)
+        pair.follow()
+        pair.line.cut()
+        second.do("stop", "n1")
+        start(second, "n1")
+        wait_until(lambda: pair.standby.counts() == {"stream": 3})
+        damage(file_with(second, "n1", b"precious"), b"precious")
+        second.ctl("n1", "find_messages", "-p", pair.standby.vhost, "--message-id", "any", check=False)
+        wait_until(lambda: "no replica has a good copy" in second.do("logs", "n1").stdout)
+        assert "--accept-incomplete" in pair.standby.refusal("promote_standby", "--force")
+        pair.line.heal()
+        pair.standby.catch_up()
+        pair.promote()
+        assert pair.standby.contents("stream") == sent

@@ -95,7 +95,7 @@ def test_the_link_reads_no_queue_of_another_vhost(pair):
         elif verb == "standby_want_queues":
             packet["options"] = packet["fields"]["options"] = {"vhost": "other"}
             own, = struct.unpack_from("<Q", attachment)
-            return b"".join(struct.pack("<Q48x", group) for group in range(own, own + 20))
+            return b"".join(struct.pack("<Q56x", group) for group in range(own, own + 20))
         # The refusals are hidden from the standby, which would hang up before the batches.
         return b"" if verb == "standby_want_queues" else None
 

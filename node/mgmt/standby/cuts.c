@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/standby/cuts.h"
-#include "node/alarm/limits.h"
 #include "node/mgmt/standby/node.h"
 #include "node/mgmt/standby/wire.h"
 #include <stdio.h>
 #include <stdlib.h>
 
 enum {
-    CHECK_MS = 5000,  // A round that is shorter than this also completes during a disk alarm.
+    CHECK_MS = 5000,
     IDLE_CHECKS = 12,
 };
 
@@ -66,7 +65,7 @@ static void check(void *ctx)
         free(map_remove_bytes(&standby_node(h->mgmt)->cuts, span_str(h->vhost)));
         return;
     }
-    if (++h->idle_checks > IDLE_CHECKS || (h->mgmt->config.alarms->own & ALARM_DISK)) {
+    if (++h->idle_checks > IDLE_CHECKS) {
         take_step(h, STANDBY_CUT_RELEASE, NULL);
     }
     mgmt_after(h->mgmt, CHECK_MS, check, h, &h->timer);

@@ -6,6 +6,6 @@
 // Has every node mark, and then those close that have answered. A node that misses a step only makes the
 // parts of its own queues fail. `cut` must stay valid until `done`, which is called later.
 void standby_cut_take(struct mgmt *m, const struct standby_cut *cut, void (*done)(void *ctx), void *ctx);
-// Each node releases the cut by itself unless it is renewed within a minute, and soon during a disk alarm.
+// Each node releases the cut by itself unless it is renewed within a minute.
 void standby_cut_renew(struct mgmt *m, const struct standby_cut *cut);
 void standby_cut_release(struct mgmt *m, const struct standby_cut *cut);

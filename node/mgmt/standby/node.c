@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/standby/node.h"
+#include "consensus/peer/formation.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
 
@@ -24,6 +25,11 @@ void standby_free_values(struct map *m)
         free(value);
     }
     map_deinit(m);
+}
+
+uint64_t standby_cluster_hash(const struct mgmt *m)
+{
+    return hash_bytes(span_of(m->config.cluster_id, CLUSTER_ID_BYTES)) >> 2 | 1;
 }
 
 uint64_t standby_random_id(void)

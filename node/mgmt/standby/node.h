@@ -32,8 +32,9 @@ static inline int64_t standby_time_ms(const struct mgmt *m)
 {
     return host_time_ms(m->config.host);
 }
-void standby_free_values(struct map *m);  // And deinitializes the map.
-uint64_t standby_random_id(void);         // It is positive as an int64_t.
+void standby_free_values(struct map *m);              // And deinitializes the map.
+uint64_t standby_random_id(void);                     // It is positive as an int64_t.
+uint64_t standby_cluster_hash(const struct mgmt *m);  // Of this cluster's id. Likewise.
 // protobuf-c's structs have no const, although packing changes nothing.
 static inline char *standby_field(const char *text)
 {

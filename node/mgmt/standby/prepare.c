@@ -6,6 +6,7 @@
 #include "node/base/escape.h"
 #include "node/broker/policies/parameters.h"
 #include "node/mgmt/standby/follower.h"
+#include "node/mgmt/standby/queues.h"
 #include <stdio.h>
 
 enum { DELETIONS_AT_ONCE = 64, LOSSES_BYTES_MAX = 16 << 20 };
@@ -171,7 +172,7 @@ static void on_welcome(struct follower *f)
     standby_walk_queues(f->mgmt, f->duty->vhost, note_if_given_up, follower_resume, f);
 }
 
-void prepare_begin(struct follower *f)
+static void greet(struct follower *f)
 {
     const Warren__Following *o = f->options;
     char name[STANDBY_TEXT_BYTES];
@@ -189,4 +190,16 @@ void prepare_begin(struct follower *f)
         wire_set_number(fields, "cuts", f->progress.fields.cuts);
     }
     follower_ask(f, "standby_hello", fields, on_welcome);
+}
+
+// The copies are inspected first, so that damage shows although the primary does not answer.
+void prepare_begin(struct follower *f)
+{
+    if (!f->progress.fields.is_whole) {
+        greet(f);
+        return;
+    }
+    f->next = greet;
+    f->deleting = 1;
+    queues_note_damage(f->mgmt, f->duty->vhost, on_changed, f);
 }

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // The first request of a standby's connection: who it is, and whether this is the primary that it has copied.
-#include "consensus/peer/formation.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/mgmt/standby/primary.h"
@@ -62,11 +61,6 @@ void primary_check_fitness(struct primary *p, struct mgmt_request *r, void (*nex
 
 // ---- standby_hello ----
 
-static uint64_t cluster_hash(const struct mgmt *m)
-{
-    return hash_bytes(span_of(m->config.cluster_id, CLUSTER_ID_BYTES)) >> 2 | 1;
-}
-
 static void welcome(struct primary *p, struct mgmt_request *r, const struct broker_vhost *v)
 {
     primary_move(p, PRIMARY_IDLE);
@@ -80,7 +74,7 @@ static void welcome(struct primary *p, struct mgmt_request *r, const struct brok
     struct buf losses = {0};
     standby_losses_list(v, &losses);
     standby_answer_bytes(r,
-                         json_pack("{s:I, s:b}", "cluster", (json_int_t)cluster_hash(p->mgmt),
+                         json_pack("{s:I, s:b}", "cluster", (json_int_t)standby_cluster_hash(p->mgmt),
                                    "has_handed_over", broker_vhost_status(v).state == VHOST_HANDED_OVER),
                          buf_span(&losses));
     buf_deinit(&losses);
@@ -90,7 +84,7 @@ static void welcome(struct primary *p, struct mgmt_request *r, const struct brok
 static const char *why_diverged(const struct primary *p, const json_t *fields, const struct broker_vhost *v,
                                 const struct standby_record *record)
 {
-    if (wire_number(fields, "cluster") != cluster_hash(p->mgmt)) {
+    if (wire_number(fields, "cluster") != standby_cluster_hash(p->mgmt)) {
         return "it is another cluster than the one that was copied, as after a wipe or force_boot";
     }
     if (record->followed.id == 0) {

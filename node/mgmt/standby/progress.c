@@ -30,6 +30,10 @@ void progress_load(struct follower *f)
     for (size_t i = 0; i < p->n_notices; i++) {
         f->notices[i] = mem_strndup(p->notices[i], strlen(p->notices[i]));
     }
+    if (p->own_cluster != standby_cluster_hash(f->mgmt)) {
+        p->own_cluster = standby_cluster_hash(f->mgmt);
+        p->is_whole = false;
+    }
     p->notices = f->notices;
     p->error = f->error;
     p->queue = f->queue;

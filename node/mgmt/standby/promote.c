@@ -8,6 +8,7 @@
 #include "node/mgmt/parse.h"
 #include "node/mgmt/standby/follower.h"
 #include "node/mgmt/standby/metadata.h"
+#include "node/mgmt/standby/queues.h"
 #include "node/mgmt/standby/status.h"
 #include "node/queue/stream_standby.h"
 #include <stdlib.h>
@@ -214,7 +215,7 @@ static void begin(struct mgmt_request *r, struct broker_vhost *v, struct standby
     json_decref(row);
 }
 
-static void promote_standby(struct mgmt_request *r)
+static void decide(struct mgmt_request *r)
 {
     struct broker_vhost *v = request_vhost(r);
     if (!v) {
@@ -249,6 +250,25 @@ static void promote_standby(struct mgmt_request *r)
         start_watching(r);
     }
     standby_record_deinit(&record);
+}
+
+static void on_inspected(void *ctx, const struct broker_result *result)
+{
+    if (result->rc == RC_OK) {
+        decide(ctx);
+    } else {
+        mgmt_broker_done(ctx, result);
+    }
+}
+
+// The rounds of a planned promotion find damage by themselves.
+static void promote_standby(struct mgmt_request *r)
+{
+    if (request_flag(r, "force") || request_flag(r, "dry-run")) {
+        queues_note_damage(r->mgmt, request_option(r, "vhost", "/"), on_inspected, r);
+    } else {
+        decide(r);
+    }
 }
 
 static const struct mgmt_op ops[] = {

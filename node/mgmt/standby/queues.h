@@ -73,6 +73,7 @@ struct position_wire {  // From local_standby_positions, and from local_standby_
 // Writes pieces, whose groups are local, on the node that leads them. They must stay valid until `done`.
 void queues_write(struct mgmt *m, uint32_t node_id, struct span pieces, mgmt_done_fn *done, void *ctx);
 void queues_cut(struct mgmt *m, uint32_t worker, enum standby_cut_step step, const struct standby_cut *cut);
+bool queues_lack_messages(struct mgmt *m, uint32_t worker, const struct broker_queue *q);
 void queues_census(struct mgmt *m, uint32_t worker, const struct broker_queue *q, struct standby_census *out);
 
 // ---- queues_source.c ----
@@ -85,6 +86,11 @@ void queues_source_closed(void *source, const struct standby_cut *cut);
 // ---- queues_refill.c ----
 
 void queues_refill(struct standby_copy *standby);  // The step STANDBY_DELETE.
+// Whether damage has cost the copy its majority. queues_refill replaces it, so a round needs no part for it.
+bool queues_copy_is_damaged(const struct standby_copy *standby, const struct standby_queue *copy);
+// Makes a standby incomplete if a copy is damaged or lacks a message. It needs no link. `done` is called
+// later, and `vhost` must stay valid until then.
+void queues_note_damage(struct mgmt *m, const char *vhost, broker_done_fn *done, void *ctx);
 
 // ---- queues_copy.c ----
 

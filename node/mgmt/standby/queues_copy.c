@@ -204,7 +204,8 @@ static bool take_piece(struct queues_copy *q, const struct queue_piece *piece)
 {
     static const char *const TROUBLES[PART_OUTCOMES] = {
         [PART_WITHOUT_LEADER] = "it has no leader on the primary",
-        [PART_LOST] = "its part of the round is lost, as after an election, a deletion or a disk alarm",
+        [PART_LOST] =
+            "its part of the round is lost, as after an election or a deletion, or near a disk alarm",
         [PART_DIVERGED] =
             "the primary has lost data of it. Promote the standby, or back it up and run recopy_standby",
         [PART_UNREADABLE] = "the primary cannot read it from its disk"};
@@ -407,7 +408,12 @@ static void want_parts(struct queues_copy *q)
     struct buf wants = {0};
     for (uint32_t i = 0; i < count; i++) {
         struct copy *c = copy_of(q, &queues[i]);
-        if (c && c->leader == 0) {
+        if (c && c->leader == 0 && queues_copy_is_damaged(q->standby, &queues[i])) {
+            if (!map_get(&q->ends, c->source)) {
+                report(q, c, PART_WITHOUT_LEADER,
+                       "its copy is damaged, and the primary's queue does not answer");
+            }
+        } else if (c && c->leader == 0) {
             report(q, c, PART_WITHOUT_LEADER, "its copy has no leader here");
         } else if (c && has_part(q, c)) {
             c->bytes_left = 0;
@@ -491,4 +497,5 @@ const struct standby_subject standby_queues_subject = {.copy_create = copy_creat
                                                        .source_destroy = queues_source_destroy,
                                                        .closed = queues_source_closed,
                                                        .cut = queues_cut,
+                                                       .lacks_messages = queues_lack_messages,
                                                        .census = queues_census};

@@ -94,14 +94,21 @@ static void add_position(void *ctx, uint32_t worker, const struct broker_queue *
     }
 }
 
+bool queues_lack_messages(struct mgmt *m, uint32_t worker, const struct broker_queue *q)
+{
+    struct queue_standby_status status;
+    return is_ours(q) && queue_standby_status(service_of(m, worker), q->target, &status) == RC_OK &&
+           status.lacks_messages;
+}
+
 static void add_if_lacking(void *ctx, uint32_t worker, const struct broker_queue *q)
 {
     struct survey *s = ctx;
-    struct queue_standby_status status;
-    if (is_ours(q) &&
-        queue_standby_status(service_of(s->request->mgmt, worker), q->target, &status) == RC_OK &&
-        status.lacks_messages) {
-        buf_u64(&s->rows, q->target->group);
+    const struct standby_subject *subject;
+    for (uint32_t i = 0; (subject = standby_subject_at(i)); i++) {
+        if (subject->lacks_messages && subject->lacks_messages(s->request->mgmt, worker, q)) {
+            buf_u64(&s->rows, q->target->group);
+        }
     }
 }
 

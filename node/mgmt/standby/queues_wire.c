@@ -3,7 +3,7 @@
 #include "node/mgmt/standby/queues.h"
 
 static_assert(sizeof(struct queue_end_wire) == 24, "this travels between the sites");
-static_assert(sizeof(struct queue_want_wire) == 56, "this travels between the sites");
+static_assert(sizeof(struct queue_want_wire) == 64, "this travels between the sites");
 
 void queue_piece_put(struct buf *to, const struct queue_piece *p)
 {

@@ -29,15 +29,16 @@ static const char *condition_name(const Warren__StandbyProgress *p, bool is_inco
     }
 }
 
-static struct view view_standby(const struct broker_vhost *v, const struct standby_record *r,
-                                const Warren__StandbyProgress *p)
+static struct view view_standby(const struct mgmt *m, const struct broker_vhost *v,
+                                const struct standby_record *r, const Warren__StandbyProgress *p)
 {
     const Warren__Following *o = &r->following;
     const bool may_exclude_less = p->exclude[0] != '\0' && strcmp(p->exclude, o->exclude) != 0;
+    const bool has_lost_data = standby_losses_count(v) > 0 || p->own_cluster != standby_cluster_hash(m);
     struct view view = {.error = p->error,
                         .exclude = o->exclude,
                         .is_over = r->status.state != VHOST_STANDBY,
-                        .is_incomplete = !p->is_whole || may_exclude_less || standby_losses_count(v) > 0,
+                        .is_incomplete = !p->is_whole || may_exclude_less || has_lost_data,
                         .started_ms = o->started_ms,
                         .interval_ms = o->interval_ms};
     if (view.is_over) {
@@ -136,7 +137,7 @@ json_t *standby_status_row(struct mgmt *m, struct broker_vhost *v)
                           is_primary ? r.followed.id : r.following.id, &progress);
     const int64_t now_ms = standby_time_ms(m);
     const struct view view =
-        is_primary ? view_primary(now_ms, &r, &progress.fields) : view_standby(v, &r, &progress.fields);
+        is_primary ? view_primary(now_ms, &r, &progress.fields) : view_standby(m, v, &r, &progress.fields);
     json_t *row = json_pack("{s:o, s:s, s:o}", "vhost", json_text(broker_vhost_info(v)->name), "role",
                             is_primary ? "primary" : "standby", "peer", json_text(r.status.peer));
     describe(row, now_ms, &view, &progress.fields);

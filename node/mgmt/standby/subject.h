@@ -52,6 +52,8 @@ struct standby_subject {
     // ---- on the standby ----
     void *(*copy_create)(struct standby_copy *c);
     void (*copy_destroy)(void *copy);  // Never during a step.
+    // On the worker that owns the group, on every node: whether this copy must be filled again.
+    bool (*lacks_messages)(struct mgmt *m, uint32_t worker, const struct broker_queue *q);
     // Each leads to one standby_step_done, also after a failure, and may call it at once.
     void (*steps[STANDBY_STEPS])(void *copy);
     void (*round_ended)(void *copy, bool is_complete);

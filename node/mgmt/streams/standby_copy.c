@@ -455,6 +455,12 @@ static void census(struct mgmt *m, uint32_t worker, const struct broker_queue *q
     }
 }
 
+static bool lacks_messages(struct mgmt *m, uint32_t worker, const struct broker_queue *q)
+{
+    return stream_has_lost_chunks(stream_service_of(m->config.queues(m->config.ctx, worker)),
+                                  q->target->group);
+}
+
 const struct standby_subject standby_stream_subject = {
     .copy_create = create,
     .copy_destroy = destroy,
@@ -463,5 +469,6 @@ const struct standby_subject standby_stream_subject = {
     .ops = &mgmt_standby_stream_ops,
     .source_create = idle_streams_create,
     .source_destroy = idle_streams_destroy,
+    .lacks_messages = lacks_messages,
     .census = census,
 };

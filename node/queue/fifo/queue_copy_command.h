@@ -29,6 +29,7 @@ enum { QUEUE_COPY_ITEMS_MAX = 16384 };        // In one command.
 struct queue_copy_begin_wire {
     uint64_t source;
     int64_t clock_offset_ms;  // As in a tick.
+    uint64_t damaged;         // As in the position.
 };
 
 struct queue_copy_end_wire {

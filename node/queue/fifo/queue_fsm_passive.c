@@ -141,6 +141,7 @@ static void begin_batch(struct queue_fsm *f, const struct queue_command *c)
         queue_ids_clear(&extra->ids);
         f->stamp_ms = 1;  // The stamps so far were this cluster's.
     }
+    extra->copy->position.damaged = w.damaged;
     extra->copy->heard_ms = c->fixed.stamp_ms;
     extra->clock_offset_ms = w.clock_offset_ms;
 }

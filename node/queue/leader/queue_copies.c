@@ -19,6 +19,15 @@ struct queue_copies *queue_copies_of(struct queue_service *q)
     return q->copies;
 }
 
+struct queue_load queue_copies_load(const struct queue_replica *r)
+{
+    const struct queue_fsm *f = queue_replica_state(r);
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    return (struct queue_load){.count = queue_fsm_live_count(f),
+                               .bytes = f->ready_bytes + f->unacked_bytes + extra->delayed_bytes +
+                                        extra->schedule.bytes + extra->dead_bytes};
+}
+
 void queue_copies_apply(struct queue_replica *r, const struct entry *e, struct queue_effects *fx)
 {
     enum { KEPT_BYTES = 64 << 10 };
@@ -121,9 +130,7 @@ bool queue_standby_is_small(struct queue_service *q, uint64_t group, uint64_t by
     if (!r || !r->leading || (n && n->part.state == QUEUE_PART_TAKEN)) {
         return false;
     }
-    const struct queue_fsm *f = queue_replica_state(r);
-    uint64_t sum = f->ready_bytes + f->unacked_bytes + queue_fsm_extra(f)->delayed_bytes +
-                   queue_fsm_extra(f)->schedule.bytes + queue_fsm_extra(f)->dead_bytes;
+    uint64_t sum = queue_copies_load(r).bytes;
     struct reader held = reader_of(n ? buf_span(&n->part.held) : span_str(""));
     while (sum < bytes && reader_left(&held) > 0) {
         sum += sizeof(queue_ref) + queue_ref_size(reader_u64(&held));

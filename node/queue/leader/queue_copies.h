@@ -11,6 +11,7 @@ struct queue_copies {
     struct map vhosts;                   // queue_notes.c: those that have a standby, by name.
     struct map notes;                    // struct queue_notes, by group.
     uint64_t notes_count, held_count;    // Of all queues.
+    uint64_t pinned_bytes;               // Likewise.
     struct list closing;                 // queue_notes.closing
     uint64_t expires_at;                 // When a vhost may have had no cut for long enough; or UINT64_MAX.
     struct queue_departures departures;  // Of the command that is being applied.
@@ -23,6 +24,7 @@ struct queue_copies {
 // ---- queue_copies.c ----
 
 struct queue_copies *queue_copies_of(struct queue_service *q);
+struct queue_load queue_copies_load(const struct queue_replica *r);  // Its messages in any state.
 // In place of queue_fsm_apply, if the service has `copies`.
 void queue_copies_apply(struct queue_replica *r, const struct entry *e, struct queue_effects *fx);
 void queue_copies_forget(
@@ -54,6 +56,9 @@ struct queue_part {
     uint64_t mark, end;  // The last entries that were applied at the mark and when it closed.
     struct buf held;     // The queue_ref of those that have left since the mark. The log keeps them.
     bool has_pinned;
+    // About how much of the log stays only for the standby, until the read has passed the id `pinned_last`.
+    uint64_t pinned_bytes, pinned_last;
+    uint64_t passed;                 // The read needs no message up to this id.
     struct queue_ids ids, doubtful;  // These and the next two are as of `end`.
     int64_t stamp_ms;
     uint64_t pause_ms;
@@ -73,6 +78,7 @@ struct queue_notes {
     int64_t ttl_ms;                     // The queue's TTL in all that time, or -1.
     bool copies_transient;              // The queue was replicated in all that time.
     uint64_t synced_index;              // Of the last QUEUE_COPY_OP_SYNC.
+    struct queue_load before;           // What the queue had before the command that is being applied.
     uint32_t idle_cuts;                 // Since it last changed or was read.
     bool was_empty;  // It has led since the mark, and had nothing to copy from then until the cut closed.
     bool has_no_departure;  // It has led since the mark, and no message to copy has left it since.
@@ -103,6 +109,7 @@ void queue_notes_destroy(struct queue_service *q);
 struct queue_notes *queue_notes_of_cut(struct queue_replica *r, uint64_t token);
 void queue_notes_trim(struct queue_notes *n, uint64_t index);  // The standby has the changes up to there.
 void queue_part_take(struct queue_notes *n);
+void queue_part_pass(struct queue_notes *n, uint64_t id);  // Sets `passed`.
 void queue_part_end(struct queue_notes *n);
 
 // ---- queue_copy_read.c ----

@@ -103,10 +103,15 @@ static enum rc take_part(struct queue_copy_read *read)
     if (read->notes->part.state != QUEUE_PART_CLOSED) {
         return RC_PENDING;
     }
-    if (!is_in_past(read->notes, &read->request.position)) {
+    struct queue_copy_position position = read->request.position;
+    const struct queue_fsm *f = queue_replica_state(read->notes->replica);
+    const uint64_t damaged = queue_fsm_extra(f)->counters.dropped[QUEUE_DROP_DAMAGED];
+    const bool may_have_only_copy = position.stored > 0 && damaged > position.damaged;
+    if (may_have_only_copy || !is_in_past(read->notes, &position)) {
         return RC_CONFLICT;
     }
-    queue_copy_source_init(&read->source, read->notes, &read->request.position);
+    position.damaged = damaged;
+    queue_copy_source_init(&read->source, read->notes, &position);
     read_move(read, READ_AWAITS_SYNC);
     return RC_MORE;
 }
@@ -175,9 +180,12 @@ static enum rc add_message(struct queue_copy_read *read)
     TRY(queue_reader_get(&read->reader, r, letters + read->window_at, read->window_count - read->window_at,
                          &payload));
     const struct queue_copied *m = window_at(read, read->window_at++);
+    queue_part_pass(read->notes, queue_ref_index(m->ref));
     steps_add(STEPS_FOR_MESSAGE + payload.len / BYTES_PER_STEP);
     if (payload.len == 0) {
-        (void)queue_damaged_drop(r, queue_ref_index(m->ref));  // If it fails, the next reader does it.
+        if (queue_damaged_drop(r, queue_ref_index(m->ref))) {  // Otherwise the next reader does it.
+            read->source.position.damaged++;
+        }
         return RC_MORE;
     }
     if (!queue_copy_source_put_message(&read->source, m, payload, batch_for(read, QUEUE_COPY_ADD))) {
@@ -195,6 +203,7 @@ static enum rc add(struct queue_copy_read *read)
     if (refill_window(read)) {
         return RC_MORE;
     }
+    queue_part_pass(read->notes, UINT64_MAX);
     queue_reader_clear(&read->reader);
     read_move(read, READ_REMOVALS);
     return read->bytes.len > 0 ? RC_OK : RC_MORE;

@@ -82,15 +82,12 @@ static void view_part(struct queue_merge *m, const struct queue_notes *n, uint64
 
 static void choose_from_view(struct queue_copy_source *s, const struct queue_notes *n)
 {
-    const struct queue_fsm *f = queue_replica_state(n->replica);
-    const struct queue_extra *extra = queue_fsm_extra(f);
     s->has_view = true;
     s->known_last = s->position.stored;
     view_part(&s->known, n, 0, s->known_last);
     view_part(&s->additions, n, s->known_last, n->part.end);
-    const uint64_t bytes =
-        f->ready_bytes + f->unacked_bytes + extra->delayed_bytes + extra->schedule.bytes + extra->dead_bytes;
-    s->message_bytes = bytes / max_u64(queue_fsm_live_count(f), 1);
+    const struct queue_load load = queue_copies_load(n->replica);
+    s->message_bytes = load.bytes / max_u64(load.count, 1);
 }
 
 static void choose_from_notes(struct queue_copy_source *s, const struct queue_notes *n)
@@ -146,6 +143,7 @@ void queue_copy_source_init(struct queue_copy_source *s, struct queue_notes *n,
         choose_from_view(s, n);
     }
     queue_part_take(n);
+    queue_part_pass(n, position->stored);
 }
 
 void queue_copy_source_deinit(struct queue_copy_source *s)

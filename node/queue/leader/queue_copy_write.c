@@ -150,6 +150,7 @@ static enum rc begin(struct copy_writer *writer, struct copy_write *w)
     }
     follow_clock(r, w);
     const struct queue_copy_begin_wire body = {.source = w->head.follows.source,
+                                               .damaged = w->head.follows.damaged,
                                                .clock_offset_ms = queue_clock_now(r) -
                                                                   host_time_ms(r->service->config.host)};
     TRY(propose_op(r, w, QUEUE_COPY_OP_BEGIN, span_of(&body, sizeof(body))));

@@ -9,6 +9,7 @@
 #include "node/base/units.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/leader/queue_copies.h"
+#include "node/queue/queue_kept.h"
 #include <stdlib.h>
 
 enum {
@@ -20,12 +21,14 @@ enum {
     DELETIONS_MAX = 4096,  // In one cut, on a worker. A further one counts as a lost part.
 };
 #define BARRIER_TIMEOUT_NS (3 * NS_PER_S)
+// A round that is shorter never gives way, so a standby follows a full primary that is being drained.
+#define SHORT_ROUND_NS (5 * NS_PER_S)
 #define WITHOUT_CUT_NS (60 * NS_PER_S)
 
 struct noted_vhost {
     uint64_t token;  // Of its cut; 0 between two.
     bool is_closed;
-    uint64_t released_at;
+    uint64_t marked_at, released_at;
     struct list notes;     // queue_notes.in_vhost
     struct buf deletions;  // struct queue_deleted_part, since the mark.
 };
@@ -56,6 +59,15 @@ void queue_part_take(struct queue_notes *n)
     drop_held(n);
 }
 
+void queue_part_pass(struct queue_notes *n, uint64_t id)
+{
+    n->part.passed = id;
+    if (id >= n->part.pinned_last) {
+        n->service->copies->pinned_bytes -= n->part.pinned_bytes;
+        n->part.pinned_bytes = 0;
+    }
+}
+
 void queue_part_end(struct queue_notes *n)
 {
     struct queue_part *p = &n->part;
@@ -70,6 +82,7 @@ void queue_part_end(struct queue_notes *n)
     }
     list_remove(&n->closing);
     drop_held(n);
+    queue_part_pass(n, UINT64_MAX);
     queue_ids_clear(&p->ids);
     queue_ids_clear(&p->doubtful);
     *p = (struct queue_part){.state = n->vhost->token != 0 ? QUEUE_PART_GONE : QUEUE_PART_NONE};
@@ -157,6 +170,46 @@ static void part_hold(struct queue_notes *n, queue_ref ref)
     }
     n->service->copies->held_count++;
     buf_u64(&p->held, ref);
+}
+
+static uint64_t disk_bytes_of(struct queue_load load)
+{
+    return load.bytes + load.count * KEPT_DISK_OVERHEAD_BYTES;
+}
+
+// The highest id that has left and may still be sent, or 0.
+static uint64_t last_unsent(const struct queue_notes *n, const struct queue_departures *departures)
+{
+    const struct queue_part *p = &n->part;
+    if (p->state == QUEUE_PART_NONE || p->state == QUEUE_PART_GONE) {
+        return 0;
+    }
+    const uint64_t end = p->state >= QUEUE_PART_CLOSED ? p->end : n->replica->applied;
+    uint64_t last = departures->is_incomplete ? end : 0;
+    for (struct reader refs = reader_of(buf_span(&departures->refs)); reader_left(&refs) > 0;) {
+        const queue_ref ref = reader_u64(&refs);
+        if (queue_notes_copy(n, ref) && queue_ref_index(ref) <= end) {
+            last = max_u64(last, queue_ref_index(ref));
+        }
+    }
+    return last > p->passed ? last : 0;
+}
+
+// All that the command took out counts, since the sizes of large messages and of a large purge show only so.
+static void count_pinned(struct queue_notes *n, queue_ref arrival, const struct queue_departures *departures)
+{
+    const uint64_t last = last_unsent(n, departures);
+    if (last == 0) {
+        return;
+    }
+    uint64_t had = disk_bytes_of(n->before);
+    if (arrival != 0) {
+        had += queue_fsm_size(queue_replica_state(n->replica), arrival) + KEPT_DISK_OVERHEAD_BYTES;
+    }
+    const uint64_t bytes = had - min_u64(had, disk_bytes_of(queue_copies_load(n->replica)));
+    n->part.pinned_last = max_u64(n->part.pinned_last, last);
+    n->part.pinned_bytes += bytes;
+    n->service->copies->pinned_bytes += bytes;
 }
 
 uint64_t queue_notes_pin(const struct queue_replica *r, struct queue_snapshot *snapshot)
@@ -252,7 +305,11 @@ static struct queue_notes *notes_of(struct queue_replica *r, uint64_t applied)
 struct queue_notes *queue_notes_applying(struct queue_replica *r)
 {
     struct queue_notes *n = notes_of(r, r->applied - 1);
-    return r->leading ? n : NULL;
+    if (!n || !r->leading) {
+        return NULL;
+    }
+    n->before = queue_copies_load(r);
+    return n;
 }
 
 struct queue_notes *queue_notes_of_cut(struct queue_replica *r, uint64_t token)
@@ -317,6 +374,7 @@ void queue_notes_applied(struct queue_notes *n, queue_ref arrival, const struct 
             n->has_no_departure = false;
         }
     }
+    count_pinned(n, arrival, departures);
     const bool has_other_engine = n->copies_transient == queue_replica_is_single(r);
     n->was_empty &= !has_other_engine;
     n->has_no_departure &= !has_other_engine && !departures->is_incomplete;
@@ -448,6 +506,7 @@ void queue_standby_mark(struct queue_service *q, struct span vhost, uint64_t tok
         vhost_release(v, true);
     }
     v->token = token;
+    v->marked_at = queue_service_now(q);
 }
 
 void queue_standby_close(struct queue_service *q, uint64_t token)
@@ -473,6 +532,24 @@ void queue_standby_release(struct queue_service *q, uint64_t token)
         vhost_release(v, true);
         v->released_at = queue_service_now(q);
         q->copies->expires_at = min_u64(q->copies->expires_at, v->released_at + WITHOUT_CUT_NS);
+    }
+}
+
+uint64_t queue_standby_pinned_bytes(const struct queue_service *q)
+{
+    return q->copies ? q->copies->pinned_bytes : 0;
+}
+
+void queue_standby_give_way(struct queue_service *q)
+{
+    const uint64_t now = queue_service_now(q);
+    struct queue_notes *n;
+    for (uint32_t pos = 0;
+         queue_standby_pinned_bytes(q) > 0 && (n = map_next(&q->copies->notes, &pos, NULL, NULL));) {
+        if (n->part.pinned_bytes > 0 && now >= n->vhost->marked_at + SHORT_ROUND_NS) {
+            queue_part_end(n);
+            q->wants_turn = true;
+        }
     }
 }
 
@@ -513,4 +590,5 @@ void queue_notes_destroy(struct queue_service *q)
     expire_vhosts(q->copies, UINT64_MAX);
     assert(q->copies->notes_count == 0);
     assert(q->copies->held_count == 0);
+    assert(q->copies->pinned_bytes == 0);
 }

@@ -288,3 +288,9 @@ bool stream_has_role(struct stream_service *s, uint64_t stream, enum queue_role 
     }
     return role == QUEUE_FROZEN ? writer_is_committed(r) : !passive_owes_gap(r);
 }
+
+bool stream_has_lost_chunks(struct stream_service *s, uint64_t stream)
+{
+    const struct stream *st = map_get(&s->streams, stream);
+    return st != NULL && st->replica != NULL && st->replica->lost_chunks > 0;
+}

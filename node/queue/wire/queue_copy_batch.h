@@ -13,7 +13,7 @@ struct queue_copy_head_wire {
     int64_t now_ms;                      // The queue's time when the batch was sent.
     struct queue_copy_position follows;  // Its source is never 0.
 };
-static_assert(sizeof(struct queue_copy_head_wire) == 56, "it has no padding");
+static_assert(sizeof(struct queue_copy_head_wire) == 64, "it has no padding");
 
 // Additions have only messages. Removals have ranges, and the operations from QUEUE_COPY_OP_IDS to
 // QUEUE_COPY_OP_END as types.

@@ -72,7 +72,7 @@ static bool write_op(uint8_t op, const void *body, size_t len)
 
 static bool begin_batch(void)
 {
-    const struct queue_copy_begin_wire begin = {at.source, PRIMARY_MS - LOCAL_MS};
+    const struct queue_copy_begin_wire begin = {at.source, PRIMARY_MS - LOCAL_MS, 0};
     return write_op(QUEUE_COPY_OP_BEGIN, &begin, sizeof(begin));
 }
 

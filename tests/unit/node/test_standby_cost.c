@@ -105,7 +105,7 @@ START_TEST(a_standby_in_trouble_costs_its_primary_no_time_and_one_round_of_space
 }
 END_TEST
 
-// The standby that is gone stops renewing the cut. The slow one renews it, so it takes a disk alarm.
+// The standby that is gone stops renewing the cut. The slow one renews it, so it takes a shortage.
 START_TEST(a_cut_gives_up_a_backlog_that_has_left_the_primary)
 {
     enum { COUNT = 600 };
@@ -128,6 +128,54 @@ START_TEST(a_cut_gives_up_a_backlog_that_has_left_the_primary)
     // Freed files are kept for reuse, so the space shows only when a second backlog takes it.
     publish(c, "deep", (struct plain_message){.bytes = BODY_BYTES}, COUNT);
     ck_assert_uint_lt(world_disk_bytes(fixture.world, PRIMARY), COUNT * BODY_BYTES * 3 / 2);
+    sites_end();
+}
+END_TEST
+
+// The disk and the quota have room for one backlog, but not for two.
+START_TEST(a_slow_standby_gives_way_before_the_primary_blocks_a_publisher)
+{
+    static const struct {
+        uint32_t count, bytes;
+    } BACKLOGS[] = {{600, BODY_BYTES}, {12, 5 * MB}, {75000, 600}};
+    begin_with_queues(1);
+    RUN(PRIMARY, "set_quota", "--vhost=/", "{\"max-bytes\": 70000000}");
+    struct plain_client *c = fill("deep", "x-queue-type=quorum", 0);
+    publish(c, "deep", (struct plain_message){.bytes = BACKLOGS[_i].bytes}, BACKLOGS[_i].count);
+    set_link_rate(1000000);
+    start_standby_of("/", "guest");
+    AWAIT(bytes_sent() > MB);
+    world_set_disk_headroom(fixture.world, PRIMARY, 30 * MB);
+    RUN(PRIMARY, "purge_queue", "deep");
+    for (int i = 0; i < 600; i++) {
+        plain_publish(c, "deep", (struct plain_message){.bytes = BODY_BYTES});
+        wait_ms(50);
+        ck_assert_msg(c->unconfirmed == 0, "message %d waits", i);
+    }
+    set_link_rate(1000000000);
+    await_rounds();
+    ck_assert_int_eq(figure(STANDBY, "deep", "messages"), 600);
+    sites_end();
+}
+END_TEST
+
+// The messages that leave have been sent already.
+START_TEST(a_long_round_that_pins_nothing_completes_during_a_disk_alarm)
+{
+    enum { COUNT = 400 };
+    begin_with_queues(1);
+    publish(fill("deep", "x-queue-type=quorum", 0), "deep", (struct plain_message){.bytes = BODY_BYTES},
+            COUNT);
+    struct plain_client *c = hold(PRIMARY, "deep", 1);
+    inject(WORLD_DISK_ALARM, PRIMARY, 100000);
+    set_link_rate(10000000);
+    start_standby_of("/", "guest");
+    AWAIT(figure(STANDBY, "deep", "messages") > 0);
+    plain_ack(c, plain_at(c, 0).tag);
+    const uint64_t begun_ms = now_ms();
+    AWAIT(status_has(STANDBY, "state", "following"));
+    const uint64_t passed_ms = now_ms() - begun_ms;
+    ck_assert_double_ge(json_real_value(status_of(STANDBY, "lag_seconds")) * 1000, (double)passed_ms);
     sites_end();
 }
 END_TEST
@@ -206,6 +254,8 @@ int main(void)
     tcase_add_loop_test(t, a_standby_in_trouble_costs_its_primary_no_time_and_one_round_of_space, 0,
                         TROUBLES + NARROW_LINK + 1);
     tcase_add_loop_test(t, a_cut_gives_up_a_backlog_that_has_left_the_primary, GONE, NARROW_LINK + 1);
+    tcase_add_loop_test(t, a_slow_standby_gives_way_before_the_primary_blocks_a_publisher, 0, 3);
+    tcase_add_test(t, a_long_round_that_pins_nothing_completes_during_a_disk_alarm);
     tcase_add_loop_test(t, a_cluster_does_no_work_for_a_standby_before_it_has_one_or_afterwards, 0, 2);
     return suite_run("the cost of a standby", t);
 }

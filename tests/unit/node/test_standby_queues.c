@@ -157,7 +157,7 @@ START_TEST(a_damaged_copy_keeps_its_other_messages_if_the_primary_has_lost_them)
     world_replace_disk(fixture.world, PRIMARY, NULL);
     world_cut_sites(fixture.world, false);
     AWAIT(status_has(STANDBY, "state", "diverged"));
-    force();
+    RUN(STANDBY, "promote_standby", "--force", "--accept-incomplete");
     ck_assert_uint_eq(plain_at(hold(STANDBY, "q", 4), 3).number, 4);
     sites_end();
 }
