@@ -7,6 +7,7 @@
 #pragma once
 #include "node/queue/queue.h"
 #include "tests/sim/sim.h"
+#include "tests/sim/sim_arrivals.h"
 
 enum { CLASSIC_QUEUES_MAX = 4, CLASSIC_CHANNELS = 8, CLASSIC_LEFTOVERS_MAX = 64 };
 
@@ -17,7 +18,7 @@ struct classic_message {
     uint64_t published_in;  // The queue's classic_life at the publish.
     uint64_t confirmed_in;  // Likewise at the confirm; 0 if it was not confirmed.
     bool is_persistent;     // And its queue is durable.
-    bool was_delivered;
+    struct sim_arrivals arrivals;
     bool is_acked;      // A consumer has sent an acknowledgement.
     bool is_ack_known;  // The queue has said that it applied one.
 };
@@ -43,6 +44,7 @@ struct classic_channel {
     struct classic_queue *queue;
     struct queue_session *session;  // NULL while the channel is closed.
     uint64_t opened_in;             // The queue's classic_life when the session was opened.
+    uint64_t opened_ns;             // The time at which it was opened.
     struct buf published;           // uint32_t message ids, in the order of the session's publishes.
     uint64_t settled;
     struct buf held;   // struct classic_held: delivered and not acknowledged.

@@ -56,14 +56,15 @@ static void settled(void *ctx, struct queue_session *session, uint64_t through, 
     }
 }
 
-static const char *fault_of(const struct classic_channel *c, uint32_t id,
-                            const struct queue_message *delivery)
+// Records the arrival, and returns what is wrong with it or NULL.
+static const char *check_arrival(const struct classic_channel *c, uint32_t id,
+                                 const struct queue_message *delivery)
 {
     static uint8_t body[BODY_MAX];
     if (id >= c->queue->count) {
         return "was never published";
     }
-    const struct classic_message *m = &c->queue->messages[id];
+    struct classic_message *m = &c->queue->messages[id];
     fill_body(body, id, m->size);
     if (!span_equal(delivery->body, span_of(body, m->size))) {
         return "has another body";
@@ -71,7 +72,10 @@ static const char *fault_of(const struct classic_channel *c, uint32_t id,
     if (m->is_ack_known && !c->queue->syncs_at_interval) {
         return "came back after its acknowledgement was applied";
     }
-    if (m->was_delivered && delivery->acquired_count == 0 && !delivery->was_delivered) {
+    const struct sim *s = c->node->sim;
+    const uint32_t channel = (uint32_t)(c - classic_world(s)->channels);
+    const bool is_flagged = delivery->acquired_count > 0 || delivery->was_delivered;
+    if (!sim_arrivals_add(&m->arrivals, channel, c->opened_ns, s->now, is_flagged)) {
         return "came twice without the redelivered flag";
     }
     // In the middle of a change of engine, a queue on solo may keep them already, or still.
@@ -89,13 +93,12 @@ static void deliver(void *ctx, struct queue_session *session, uint32_t consumer,
     if (m->body.len >= sizeof(held.id)) {
         memcpy(&held.id, m->body.ptr, sizeof(held.id));
     }
-    const char *fault = fault_of(c, held.id, m);
+    const char *fault = check_arrival(c, held.id, m);
     if (fault) {
         sim_violation(c->node->sim, "classic queue %llu: message %u %s", (unsigned long long)c->queue->group,
                       held.id, fault);
         return;
     }
-    c->queue->messages[held.id].was_delivered = true;
     buf_bytes(&c->held, &held, sizeof(held));
     queue_session_taken(session, consumer, m->body.len);
 }
@@ -133,6 +136,7 @@ static void channel_open(struct sim *s, struct classic_channel *c)
         c->queue->changes ? *classic_changes_target(c->queue, c->node) : classic_target(c->queue);
     c->session = queue_session_open(c->node->app, &target, &callbacks, c);
     c->opened_in = classic_life(c->queue);
+    c->opened_ns = s->now;
     if (has_final_acks(c) && c->queue->changes) {
         queue_session_set_transactional(c->session);
     }
