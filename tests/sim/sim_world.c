@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The world: events, and a run from the drawing of its groups to the last check.
+#include "node/base/minmax.h"
 #include "tests/sim/sim.h"
 #include "tests/sim/sim_layout.h"
 #include <assert.h>
@@ -7,6 +8,8 @@
 #include <stdlib.h>
 
 enum { LOAD_EVENTS_MAX = 90000, SEQ_BITS = 24 };
+// The latest time that fits into a key, about 18 minutes. An event may be due later, but no run may get that far.
+#define TIME_MAX (UINT64_MAX >> SEQ_BITS)
 // Bounds of the liveness phase.
 #define LED_MAX (10 * SIM_S)
 #define REST_MAX (60 * SIM_S)
@@ -33,8 +36,8 @@ static void event_push(struct sim *s, struct sim_event e)
 {
     e.seq = ++s->seq;
     const uint32_t slot = event_slot(s);
-    assert(e.at >> (64 - SEQ_BITS) == 0 && e.seq >> SEQ_BITS == 0);
-    const struct sim_key key = {.order = e.at << SEQ_BITS | e.seq, .slot = slot};
+    assert(e.seq >> SEQ_BITS == 0);
+    const struct sim_key key = {.order = min_u64(e.at, TIME_MAX) << SEQ_BITS | e.seq, .slot = slot};
     s->events[slot] = e;
     uint32_t pos = s->heap_len++;
     while (pos > 0 && key.order < s->heap[(pos - 1) / 4].order) {
@@ -128,6 +131,7 @@ bool sim_step(struct sim *s)
     }
     struct sim_event e = event_pop(s);
     assert(e.at >= s->now);
+    assert(e.at < TIME_MAX);
     s->now = e.at;
     if (e.node == 0) {
         s->counters.events++;
