@@ -220,6 +220,8 @@ static enum rc delete_files(struct chunk_job *job)
     }
     buf_deinit(&firsts);
     TRY(rc);
+    rc = job->disk->unlink(job->disk, chunk_loss_path(job->id).text);
+    TRY(rc == RC_NO_FILE ? RC_OK : rc);
     rc = job->disk->unlink(job->disk, chunk_file_path(job->id, 0, CHUNK_FILE_STATE).text);
     return rc == RC_NO_FILE ? RC_OK : rc;
 }

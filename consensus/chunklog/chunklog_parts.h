@@ -55,7 +55,8 @@ struct chunklog {
     uint64_t report_at_ns;  // A failed job is not logged before this.
     bool is_writing, is_syncing, is_checkpointing, must_delete;
     bool is_first_open;  // It counts in store->opening.
-    bool knows_files;    // It has no segment file that is not in `segments`.
+    bool records_loss, has_recorded_loss;
+    bool knows_files;  // It has no segment file that is not in `segments`.
 
     struct list in_store;
     struct list in_ready;       // It has work for the next turn.
@@ -188,6 +189,10 @@ uint32_t chunklog_segment_at_time(const struct chunklog *log, int64_t timestamp_
 
 // chunklog_refill.c
 void chunklog_refill_step(struct chunklog *log);
+
+// chunklog_loss.c
+struct chunk_path chunk_loss_path(struct chunklog_id id);
+MUST_USE enum rc chunk_loss_record(struct disk *disk, struct chunklog_id id);  // In a job.
 
 // chunklog_recover.c
 void chunklog_recover(struct chunklog *log);

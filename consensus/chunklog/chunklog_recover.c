@@ -20,6 +20,7 @@ struct recover_job {
     uint64_t generation;
     bool was_complete;  // The log is open already and knows more than its state file.
     bool is_first_open;
+    bool records_loss;
     bool is_unused;  // No earlier run of the node has written a chunk for this replica.
     struct known_segments known;
 
@@ -31,6 +32,7 @@ struct recover_job {
     bool has_lost_chunks;  // Something that had been written whole is gone.
     bool lacks_file;       // The segment that is being recovered had lost one of its two files.
     bool has_strays;       // Files stay on disk that are no part of the log.
+    bool has_recorded_loss;
 };
 
 // Whether a chunk that does not verify may have been acknowledged. Behind the last checkpoint of a log that
@@ -286,10 +288,22 @@ static enum rc sync_recovered(struct recover_job *j)
     return RC_OK;
 }
 
+static enum rc record_loss(struct recover_job *j, uint64_t last)
+{
+    if (!j->records_loss || j->options.is_new) {
+        return RC_OK;
+    }
+    if (j->options.is_alone && (last < j->state.synced || j->has_strays)) {
+        TRY(chunk_loss_record(j->head.disk, j->head.id));
+    }
+    return disk_has_file(j->head.disk, chunk_loss_path(j->head.id).text, &j->has_recorded_loss);
+}
+
 static enum rc conclude(struct recover_job *j)
 {
     const struct chunklog_state before = j->state;
     const uint64_t last = j->status.segments > 0 ? j->status.last.index : 0;
+    TRY(record_loss(j, last));
     if (j->has_lost_chunks || last < j->state.synced) {
         log_warning("stream %" PRIu64 ": chunks after offset %" PRIu64
                     " are damaged or missing and were dropped",
@@ -368,6 +382,7 @@ static void adopt(struct chunklog *log, struct recover_job *j)
     log->data_synced = s->segments > 0 ? j->state.synced : s->last.index;
     log->expire_before = 0;
     log->knows_files = !j->has_strays;
+    log->has_recorded_loss = j->has_recorded_loss;
     log->options.is_new = false;
     log->phase = CHUNKLOG_OPEN;
     if (log->data_synced < s->written) {
@@ -412,6 +427,7 @@ void chunklog_recover(struct chunklog *log)
     struct recover_job *j = chunk_job_create(log->store, log, sizeof(*j), recover, recover_finish);
     j->head.dispose = recover_dispose;
     j->options = log->options;
+    j->records_loss = log->records_loss;
     j->reopen = log->reopen;
     j->known = chunklog_known_segments(log);
     j->generation = log->store->config.generation;

@@ -12,6 +12,7 @@ struct repair_job {
     struct chunk chunk;
     struct chunk_slice slice;  // Empty until a filler has been made.
     uint32_t life;
+    bool records_loss;
     struct chunklog_repaired result;
 };
 
@@ -79,6 +80,9 @@ static enum rc overwrite(struct repair_job *j, struct open_segment *s)
         j->result.is_lost = true;
         j->result.lost_messages = j->chunk.records;
     }
+    if (j->result.is_lost && j->records_loss) {
+        TRY(chunk_loss_record(s->disk, s->id));
+    }
     uint8_t bytes[INDEX_RECORD_BYTES];
     struct buf encoded = {.ptr = bytes, .cap = sizeof(bytes)};
     record = index_record_of(&j->chunk, record.position);
@@ -101,6 +105,9 @@ static enum rc repair(struct chunk_job *job)
 static void repair_finish(struct chunk_job *job)
 {
     const struct repair_job *j = (const struct repair_job *)job;
+    if (job->rc == RC_OK && j->result.is_lost && j->records_loss) {
+        job->log->has_recorded_loss = true;
+    }
     if (job->rc == RC_OK && j->life == job->log->life) {
         job->log->callbacks->repaired(job->log->ctx, &j->result);
     }
@@ -121,6 +128,7 @@ static struct repair_job *repair_job_create(struct chunklog *log, uint64_t index
     j->head.dispose = repair_dispose;
     j->segment = log->segments[chunklog_segment_of(log, index)].header;
     j->life = log->life;
+    j->records_loss = log->records_loss;
     j->result.index = index;
     return j;
 }

@@ -72,5 +72,5 @@ void stream_standby_write(struct stream_service *s, uint64_t stream, struct span
 // Whether this worker leads the stream in that role, and has committed what it accepted in another. The log
 // does not hold the role: a later leader needs a later grant, and so knows of it from the metadata.
 bool stream_has_role(struct stream_service *s, uint64_t stream, enum queue_role role);
-// Whether this worker's replica has given up a damaged chunk since it started.
+// Whether this worker's replica of a copy has ever lost chunks. It is false until the log is open.
 bool stream_has_lost_chunks(struct stream_service *s, uint64_t stream);

@@ -16,7 +16,7 @@ enum {
 
 enum pass {
     PASS_NONE,
-    PASS_LOCATE,        // Learns the positions that are not known.
+    PASS_LOCATE,        // Learns the positions that are not known, or may have fallen.
     PASS_CHECK_IDLE,    // Learns which idle streams have changed. The others skip the passes.
     PASS_READ_SETTLED,  // Reads and holds stored offsets, sequences and retention.
     PASS_CHUNKS,
@@ -30,6 +30,7 @@ struct copy {
     struct streams *streams;
     struct standby_stream_question question;
     bool is_located;          // The question has its position.
+    uint64_t located_epoch;   // The copy's own epoch when it was last asked for that.
     struct list in_line;      // Of streams.line or request.copies.
     struct request *request;  // Whose batch it is storing, or NULL.
     uint64_t storing_messages, storing_bytes;
@@ -102,6 +103,10 @@ static void on_written(void *ctx, enum rc rc, const struct stream_position *posi
     struct copy *c = ctx;
     struct streams *s = c->streams;
     const bool has_advanced = position->next > c->question.position.next;
+    const bool has_moved = c->is_located && memcmp(position, &c->question.position, sizeof(*position)) != 0;
+    if (rc != RC_OK || has_moved) {
+        map_remove(&s->idle, c->question.source);
+    }
     c->question.position = *position;
     c->is_located = rc == RC_OK;
     if (rc == RC_INVALID) {
@@ -111,6 +116,8 @@ static void on_written(void *ctx, enum rc rc, const struct stream_position *posi
         stall(c, "its copy has no leader, or cannot write");
     } else if (rc != RC_OK) {
         spoil(c, "its copy is not at the position that the batch follows");
+    } else if (*s->pass == PASS_LOCATE && has_moved) {
+        spoil(c, "its copy is no longer at the position that it had reached");
     } else if (*s->pass == PASS_CHUNKS) {
         note_chunks_stored(c, has_advanced);
     }
@@ -123,8 +130,17 @@ static void on_written(void *ctx, enum rc rc, const struct stream_position *posi
     proceed(s);
 }
 
+static struct stream_topology topology_of(const struct copy *c)
+{
+    struct stream_topology t;
+    const bool is_known =
+        stream_topology(stream_service_of(standby_mgmt(c->streams->link)->queues), c->group, &t);
+    return is_known ? t : (struct stream_topology){0};
+}
+
 static void write_batch(struct copy *c, struct span batch)
 {
+    c->located_epoch = topology_of(c).epoch;
     c->streams->writes++;
     stream_standby_write(stream_service_of(standby_mgmt(c->streams->link)->queues), c->group, batch,
                          on_written, c);
@@ -315,11 +331,20 @@ static struct copy *copy_of(struct streams *s, const struct standby_queue *q)
     return c;
 }
 
+// A copy that loses its tail goes on in a new epoch. An only replica on another node is always asked, because
+// nobody ends its epoch while that node is down.
+static bool may_have_lost_tail(const struct copy *c)
+{
+    const struct stream_topology t = topology_of(c);
+    return t.epoch != c->located_epoch ||
+           (t.members_count == 1 && t.leader_node != standby_mgmt(c->streams->link)->config.node_id);
+}
+
 static bool takes_part(const struct copy *c, enum pass pass)
 {
     switch (pass) {
     case PASS_LOCATE:
-        return !c->is_located;
+        return !c->is_located || may_have_lost_tail(c);
     case PASS_CHECK_NEW:
         return !c->round.has_read_settled && c->question.position.next > 0;
     case PASS_WRITE_SETTLED:

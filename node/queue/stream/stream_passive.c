@@ -2,6 +2,7 @@
 // The leader of a standby's copy. The position rides in the trailer of each copied chunk, so it is right
 // after any prefix of a batch that an election leaves.
 #include "node/queue/stream/stream_passive.h"
+#include "consensus/chunklog/chunklog_loss.h"
 #include "node/base/minmax.h"
 #include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_replica.h"
@@ -292,5 +293,5 @@ bool stream_has_role(struct stream_service *s, uint64_t stream, enum queue_role 
 bool stream_has_lost_chunks(struct stream_service *s, uint64_t stream)
 {
     const struct stream *st = map_get(&s->streams, stream);
-    return st != NULL && st->replica != NULL && st->replica->lost_chunks > 0;
+    return st != NULL && st->replica != NULL && chunklog_has_recorded_loss(st->replica->log);
 }

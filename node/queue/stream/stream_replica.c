@@ -5,6 +5,7 @@
 // read barrier. A grant names the run of the node that may lead, so a leader that restarts, and may have lost
 // chunks that it had sent, never continues its epoch.
 #include "node/queue/stream/stream_replica.h"
+#include "consensus/chunklog/chunklog_loss.h"
 #include "node/base/history.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
@@ -189,6 +190,7 @@ void replica_record_changed(struct stream_replica *r)
 {
     chunklog_set_sync(r->log, r->stream->settings.sync);
     chunklog_set_alone(r->log, r->stream->grant.members_count == 1);
+    chunklog_set_records_loss(r->log, r->stream->settings.role == QUEUE_COPY);
     r->grant_at_ns = 0;
     follow_grant(r);
     replica_wake(r);
@@ -476,6 +478,7 @@ void replica_create(struct stream *st, uint64_t id, bool is_new)
                                              .is_new = is_new,
                                              .is_alone = st->grant.members_count == 1};
     r->log = chunklog_open(r->service->store, &options, &callbacks, r);
+    chunklog_set_records_loss(r->log, st->settings.role == QUEUE_COPY);
 }
 
 void replica_destroy(struct stream_replica *r)
