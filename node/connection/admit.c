@@ -57,6 +57,7 @@ enum offer_answer connection_publish(struct connection *c, struct publisher *p, 
 {
     o->resume = resume;
     o->resume_ctx = c;
+    o->is_taken_in |= connection_frame_passes_alarm(c) && !publisher_is_full(p);
     const enum offer_answer answer = publisher_offer(p, o, out);
     note_result(c, out);
     return answer;
@@ -74,6 +75,9 @@ enum offer_answer connection_offer(struct connection *c, uint32_t count, bool is
 
 bool connection_may_publish(struct connection *c, const struct publisher *p)
 {
+    if (connection_frame_passes_alarm(c)) {
+        return !publisher_is_full(p);
+    }
     const enum offer_reason reason = publisher_obstacle(p);
     pause_for(c, reason);
     return reason == OFFER_NO_REASON;

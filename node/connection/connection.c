@@ -32,7 +32,8 @@ void connection_check_invariants(const struct connection *c)
     assert((c->first_piece == NULL) == (c->piece_bytes == 0));
     assert((c->socket == NULL) == (c->state == CONNECTION_DETACHED));
     assert((c->partial == NULL) == (c->partial_charged == 0));
-    assert(!c->partial || !c->partial->spill || (c->pauses & PAUSE_PARTIAL));
+    assert(!c->partial || !c->partial->spill || (c->pauses & PAUSE_PARTIAL) ||
+           c->partial->asks_before_adding);
     assert(!connection_is_starved(c) || c->is_full);
     assert(c->is_handling || c->state == CONNECTION_OPEN || connection_input_waiting(c) == 0);
     assert(c->state != CONNECTION_REFUSING || c->timeout_at != UINT64_MAX);

@@ -278,6 +278,9 @@ static void handle(struct connection *c, struct span fresh)
         c->partial->allowed = c->partial->in_memory;  // It is only what was read beyond the frame.
         connection_finish_partial(c, length_before);
     }
+    if (length > 0 && length != length_before) {
+        connection_large_frame_grew(c);
+    }
     if (c->partial) {
         connection_spill_partial_if_due(c);
     }

@@ -10,7 +10,9 @@
 // holds at most twice the share, the messages of one connection, and about one read for each of the others.
 //
 // On a small node even that can raise the memory alarm, which then keeps the messages from being finished. So
-// those of the first connection wait on disk until it clears.
+// those of the first connection wait on disk until it clears. A message that is one large frame is finished
+// and published instead, and no further one goes beyond the share. If neither works, timers.c refuses them.
+#include "node/connection/admit.h"
 #include "node/connection/parts.h"
 #include "node/session/session.h"
 #include <stdlib.h>
@@ -66,6 +68,14 @@ static void ask_for_room(struct budget_waiter *w)
     budget_leave(w);
     const bool may_go_on = kind == BUDGET_KINDS || budget_admits(c->set->budget, kind, w, ask_for_room);
     connection_set_pause(c, PAUSE_PARTIAL, !may_go_on);
+}
+
+// A frame that the protocol has put aside is offered again only after a wake.
+static void wake_if_asking(struct connection *c)
+{
+    if (c->partial->asks_before_adding && c->state == CONNECTION_OPEN) {
+        connection_wake(c);
+    }
 }
 
 // ---- turns ----
@@ -143,9 +153,11 @@ static void spill(struct connection *c)
 void connection_partial_written(struct connection *c)
 {
     charge(c);
+    c->partial_checks = CONNECTION_MOVED;
     if (has_memory_alarm(c)) {
         return;  // It stays the first, and connection_check_turn goes on from here.
     }
+    connection_set_pause(c, PAUSE_PARTIAL, true);
     struct connection_partial *next = successor(c);
     end_turn(c, next);
     if (!next) {
@@ -156,6 +168,7 @@ void connection_partial_written(struct connection *c)
 void connection_partial_restored(struct connection *c)
 {
     assert(has_turn(c));
+    wake_if_asking(c);
     ask_for_room(&c->partial->waiter);
 }
 
@@ -173,18 +186,6 @@ void connection_spill_partial_if_due(struct connection *c)
     struct connection_partial *p = c->partial;
     if (p->finished >= max_u64(TURN_BYTES, p->in_memory) && has_turn(c) && !try_to_end_turn(c)) {
         p->is_overdue = true;
-        spill(c);
-    }
-}
-
-// A consumer that is still read is not stopped, because its acknowledgements may be what ends the alarm.
-void connection_spill_partial_for_alarm(struct connection *c)
-{
-    if (!has_memory_alarm(c) || ++c->partial->alarm_checks < ALARM_CHECKS || !has_turn(c)) {
-        return;
-    }
-    const bool may_stop = (c->pauses & PAUSE_ALARM) || c->session->consumers == 0;
-    if (may_stop && c->partial->in_memory > kept_bytes_max(c)) {
         spill(c);
     }
 }
@@ -213,6 +214,87 @@ void connection_check_turn(struct connection *c)
     }
 }
 
+// ---- memory alarms ----
+
+static bool has_only_memory_alarm(const struct connection *c)
+{
+    return c->session && session_service_alarms(c->session->service) == SESSION_ALARM_MEMORY;
+}
+
+static bool has_excess_frame(const struct connection *c)
+{
+    return c->partial && c->partial->excess_frame == c->frames + 1;
+}
+
+bool connection_frame_passes_alarm(const struct connection *c)
+{
+    return has_excess_frame(c) && has_only_memory_alarm(c);
+}
+
+void connection_large_frame_grew(struct connection *c)
+{
+    if (!budget_is_spent(c->set->budget, BUDGET_PARTIAL) || has_excess_frame(c) || !has_turn(c)) {
+        return;
+    }
+    if (!has_memory_alarm(c)) {
+        c->partial->excess_frame = c->frames + 1;
+    } else if (c->session->is_open && !c->has_backlog) {
+        connection_set_pause(c, PAUSE_ALARM, true);
+    }
+}
+
+bool connection_may_add_unfinished(struct connection *c)
+{
+    struct connection_partial *p = c->partial;
+    if (!p) {
+        return true;
+    }
+    p->asks_before_adding = true;
+    if (!p->spill) {
+        return true;
+    }
+    if (!(c->pauses & PAUSE_PARTIAL)) {
+        connection_set_pause(c, PAUSE_PARTIAL, true);
+        connection_set_pause(c, PAUSE_ALARM, has_memory_alarm(c));
+        connection_wake(c);  // A connection that is held would be passed over.
+    }
+    return false;
+}
+
+// A consumer that is still read is not stopped, because its acknowledgements may be what ends the alarm.
+static bool may_stop(const struct connection *c)
+{
+    return (c->pauses & PAUSE_ALARM) || !c->session || c->session->consumers == 0;
+}
+
+void connection_check_turn_in_alarm(struct connection *c)
+{
+    struct connection_partial *p = c->partial;
+    if (connection_frame_passes_alarm(c) && (c->pauses & PAUSE_ALARM)) {  // A disk alarm has ended.
+        connection_set_pause(c, PAUSE_ALARM, false);
+        connection_wake(c);
+    }
+    if (!has_memory_alarm(c) || ++p->alarm_checks < ALARM_CHECKS || !has_turn(c) ||
+        p->in_memory <= kept_bytes_max(c)) {
+        return;
+    }
+    if (may_stop(c)) {
+        spill(c);
+    } else if (p->asks_before_adding) {
+        spill(c);
+        connection_set_pause(c, PAUSE_PARTIAL, budget_is_waiting(&p->waiter));
+    }
+}
+
+bool connection_partial_holds_alarm(const struct connection *c)
+{
+    if (!has_only_memory_alarm(c) || !has_turn(c) || (c->pauses != 0 && !(c->pauses & PAUSE_ALARM))) {
+        return false;
+    }
+    const uint64_t harmless = max_u64(kept_bytes_max(c), c->set->budget->accounts[BUDGET_PARTIAL].limit);
+    return (c->unfinished_bytes > 0 || has_excess_frame(c)) && c->partial->in_memory > harmless;
+}
+
 // ---- the first and the last message ----
 
 static void begin(struct connection *c)
@@ -228,6 +310,9 @@ static void end(struct connection *c)
 {
     struct connection_set *set = c->set;
     const bool was_first = c->partial == first(set);
+    if (c->partial->spill) {
+        wake_if_asking(c);
+    }
     connection_drop_partial_spill(c);
     budget_release(set->budget, BUDGET_PARTIAL, c->partial->in_memory);
     list_remove(&c->partial->link);
@@ -254,6 +339,9 @@ void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_gr
         begin(c);
     }
     charge(c);
+    if (has_grown && !may_stop(c)) {
+        c->partial->alarm_checks = 0;  // A frame that is still on its way would stop it after a spill.
+    }
     if (has_grown && !(c->pauses & PAUSE_PARTIAL)) {
         ask_for_room(&c->partial->waiter);
     }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Moves a connection's unfinished messages to the temporary file and back. partial.c says when.
 //
-// The memory is taken out of the protocol's buffers, which keep their lengths. The connection is paused until
+// The memory is taken out of the protocol's buffers, which keep their lengths. No frame adds to them until
 // it is back. The protocol may drop a message meanwhile, so it is then asked again which buffers it has.
 #include "node/base/moves.h"
 #include "node/connection/parts.h"

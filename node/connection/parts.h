@@ -39,6 +39,8 @@ struct connection_partial {
     struct budget_waiter waiter;  // It waits during PAUSE_PARTIAL, unless it has a spill.
     uint64_t mark;                // The length of the unfinished messages when they last made progress.
     uint32_t alarm_checks;        // So many checks in a row have found a memory alarm.
+    uint64_t excess_frame;    // The number, from 1, of the last frame that went beyond the share in its turn.
+    bool asks_before_adding;  // The protocol calls connection_may_add_unfinished.
 };
 
 // What is withheld outside of spills.
@@ -107,10 +109,15 @@ uint32_t connection_hangup_wait_ms(const struct connection *c);
 // partial.c
 // Charges the unfinished messages. If they have grown, the connection may be paused.
 void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_grown);
+// Whether the frame at the front of the input is published in spite of the present alarm.
+bool connection_frame_passes_alarm(const struct connection *c);
 // The rest is only for a connection that has unfinished messages.
+void connection_large_frame_grew(struct connection *c);
+// Whether they may be what keeps a memory alarm from clearing, and wait for nothing else on this node.
+bool connection_partial_holds_alarm(const struct connection *c);
 // Takes the turn from a connection that does not use it. It is called every second.
 void connection_check_turn(struct connection *c);
-void connection_spill_partial_for_alarm(struct connection *c);  // In place of that, during any alarm.
+void connection_check_turn_in_alarm(struct connection *c);  // In place of that, during any alarm.
 // One message is complete while another is not. That may end its turn.
 void connection_finish_partial(struct connection *c, uint64_t bytes);
 void connection_spill_partial_if_due(struct connection *c);  // Not while a frame is handled.

@@ -202,7 +202,19 @@ static void check_paused(struct connection *c, uint64_t now_ns)
     }
 }
 
-// The time does not count while it is the node that keeps the peer from sending.
+static void check_growth(struct connection *c, uint64_t bytes_min)
+{
+    const uint64_t length = connection_partial_length(c);
+    if (!c->partial->is_overdue && length >= c->partial->mark + bytes_min) {
+        c->partial->mark = length;
+        c->partial_checks = 0;
+    } else if (++c->partial_checks >= CONNECTION_STALL_CHECKS) {
+        c->partial_checks = 0;
+        connection_end_for(c, CAUSE_UNFINISHED);
+    }
+}
+
+// The time does not count while it is the node that keeps the peer from sending, unless that might never end.
 static void check_partial(struct connection *c)
 {
     const struct connection_set *set = c->set;
@@ -211,7 +223,12 @@ static void check_partial(struct connection *c)
         return;
     }
     if (is_alarm) {
-        connection_spill_partial_for_alarm(c);
+        if (connection_partial_holds_alarm(c)) {
+            check_growth(c, PARTIAL_GROWTH_MIN);
+        }
+        if (c->partial) {
+            connection_check_turn_in_alarm(c);
+        }
         return;
     }
     const bool was_paused = is_paused(c);  // The pause for a write that is tried again does not count.
@@ -220,14 +237,7 @@ static void check_partial(struct connection *c)
         return;
     }
     const bool is_alone = set->partials.next == set->partials.prev;
-    const uint64_t length = connection_partial_length(c);
-    if (!c->partial->is_overdue && length >= c->partial->mark + (is_alone ? 1 : PARTIAL_GROWTH_MIN)) {
-        c->partial->mark = length;
-        c->partial_checks = 0;
-    } else if (++c->partial_checks >= CONNECTION_STALL_CHECKS) {
-        c->partial_checks = 0;
-        connection_end_for(c, CAUSE_UNFINISHED);
-    }
+    check_growth(c, is_alone ? 1 : PARTIAL_GROWTH_MIN);
 }
 
 static void free_unused_buffers(struct connection *c, uint64_t now_ns)

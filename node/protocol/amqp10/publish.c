@@ -418,6 +418,9 @@ bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
     }
     const bool is_aborted = amqp10_uint(t, TRANSFER_ABORTED);
     const bool has_more = !is_aborted && amqp10_uint(t, TRANSFER_MORE);
+    if ((has_more || l->message.len > 0) && !connection_may_add_unfinished(&l->session->client->conn)) {
+        return false;
+    }
     if (!amqp10_may_receive(l->session->client) || !admit(l, f)) {
         return false;
     }
