@@ -13,8 +13,8 @@ static const char *const closed_columns[][2] = {
     {"queue", "name vhost"},
     {"connection_details", "name peer_host peer_port node user"},
     {"channel_details", "name number user node connection_name peer_host peer_port"},
-    {"removed",
-     "dead_lettered moved retention rejected expired maxlen delivery_limit purged transient damaged"},
+    {"removed", "dead_lettered left_primary moved retention rejected expired maxlen delivery_limit purged "
+                "transient damaged"},
     {"metadata", "description tags default_queue_type protected_from_deletion compatibility"},
 };
 
