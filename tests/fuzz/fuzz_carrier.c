@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/session node/queue/fifo node/base consensus consensus/raft consensus/solo
+// links: node/session node/queue/fifo node/base consensus consensus/raft consensus/solo consensus/wal
 // Any bytes as frames for queue sessions, streams and the courier. A frame is one byte that chooses its type
 // and sending worker, and then its envelope and its raw area, each with a length of one byte.
 #include "tests/fuzz/fuzz_main.h"

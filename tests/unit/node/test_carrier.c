@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/session node/queue/fifo node/base consensus consensus/raft consensus/solo
+// links: node/session node/queue/fifo node/base consensus consensus/raft consensus/solo consensus/wal
 // The carrier's frames: both layouts, damaged ones, and the bounds of reassembly. test_queue_lane.c has runs,
 // and test_session_cluster.c has packets that wait for a link.
 #include "tests/unit/node/carrier_services.h"
