@@ -70,10 +70,10 @@ struct session_service_config {
     struct login_config login;
     struct auth_node *auth_node;  // This and the next are as in struct auth_config.
     const struct auth_backend *const *auth_backends;
-    enum session_stamp timestamp;     // The timestamp property and the header timestamp_in_ms.
-    enum session_stamp routing_node;  // The header x-routed-by.
+    enum session_stamp timestamp;        // The timestamp property and the header timestamp_in_ms.
+    enum session_stamp routing_node;     // The header x-routed-by.
     const struct standby_port *standby;  // May be NULL.
-    uint32_t (*level)(void *ctx);     // The cluster's enum cluster_level. NULL means our own.
+    uint32_t (*level)(void *ctx);        // The cluster's enum cluster_level. NULL means our own.
     void *ctx;
 };
 struct session_service *session_service_create(const struct session_service_config *config);
