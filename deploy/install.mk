@@ -80,5 +80,6 @@ dist:
 
 # Rewrites the generated end of docs/reference/configuration.md.
 config-reference: $(B)/warren
-	@{ sed '/^<!-- Generated/q' docs/reference/configuration.md && $(B)/warren --config-reference; } >$(B)/configuration.md
+	@{ sed '/^<!-- Generated/q' docs/reference/configuration.md && $(B)/warren --config-reference | \
+	  tests/manual/fold_keys.py; } >$(B)/configuration.md
 	@mv $(B)/configuration.md docs/reference/configuration.md

@@ -22,10 +22,19 @@ def table(headings, rows):
     return [lines[0], "|---" * len(headings) + "|", *lines[1:]]
 
 
+def method_with_verb(method, verb):
+    # A route that changes something may begin with a listing, but only to find its object.
+    if not verb or (method != "GET" and verb.startswith("list_")):
+        return method
+    return f"{method} (`{verb}`)"
+
+
 def routes(tables):
     by_path = grouped((re.sub(r":(\w+)", lambda parameter: parameter[1].upper(), path),
-                       f"{method} (`{verb}`)" if verb else method) for method, path, verb in tables["routes"])
-    return [f"- `{path}`: {', '.join(methods)}" for path, methods in sorted(by_path.items())]
+                       method_with_verb(method, verb)) for method, path, verb in tables["routes"])
+    alike = grouped(((path.split("/")[0], ", ".join(methods)), f"`{path}`")
+                    for path, methods in sorted(by_path.items()))
+    return [f"- {', '.join(paths)}: {methods}" for (_, methods), paths in alike.items()]
 
 
 def own_series(tables):
