@@ -43,6 +43,7 @@ struct kv_ops {
 };
 struct kv {
     const struct kv_ops *ops;
+    bool has_damaged_structure;  // kv_lmdb_open sets this. The rows may be read, but writing could destroy them.
 };
 
 static inline MUST_USE enum rc kv_begin(struct kv *kv, bool is_write, struct kv_txn **out)

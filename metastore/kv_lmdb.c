@@ -14,6 +14,7 @@
 // turns what a damaged file does to the library (faults, failed checks) into RC_CORRUPT while the start-up
 // check reads everything once. This is a driver: it is the one file of metastore/ that calls the file system.
 #include "metastore/kv.h"
+#include "metastore/kv_lmdb_pages.h"
 #include "metastore/kv_lmdb_redo.h"
 #include "node/base/file_space.h"
 #include "node/base/host_trouble.h"
@@ -610,7 +611,7 @@ static enum rc env_map(struct kv_lmdb *k, uint64_t wanted_bytes)
             log_warning("metadata store: this host allows a map of only %llu MiB", (unsigned long long)(bytes >> 20));
         }
         if (error != ENOMEM || bytes <= MAP_BYTES_MIN) {
-            if (error == EFBIG) {
+            if (error == EFBIG || (error == ENOMEM && k->kv.has_damaged_structure)) {
                 return RC_CORRUPT;  // The file asks for a map that is larger than any file.
             }
             return error > 0 && error != EINVAL ? rc_of_host(HOST_CALL_ACCESS, error, "open") : rc_of(error);
@@ -620,16 +621,32 @@ static enum rc env_map(struct kv_lmdb *k, uint64_t wanted_bytes)
     }
 }
 
-static enum rc env_open(struct kv_lmdb *k, uint64_t map_bytes)
+static enum rc check_structure(struct kv_lmdb *k)
 {
+    char path[PATH_MAX];
+    path_of(path, k->dir, "gen-%llu/data.mdb", k->generation);
+    enum lmdb_file_state state;
+    const int error = kv_lmdb_check_pages(path, &state);
+    if (error != 0) {
+        return rc_of_host(HOST_CALL_ACCESS, error, "read");
+    }
+    k->kv.has_damaged_structure = state != LMDB_FILE_INTACT;
+    return state == LMDB_FILE_STALE ? RC_CORRUPT : RC_OK;
+}
+
+static enum rc env_open(struct kv_lmdb *k, uint64_t map_bytes, bool is_new)
+{
+    if (!is_new) {
+        TRY(check_structure(k));
+    }
     TRY(env_map(k, map_bytes * MAP_SPARE));
     MDB_txn *txn;
     TRY(rc_of(mdb_txn_begin(k->env, NULL, 0, &txn)));
     for (int i = 0; i < KV_TABLES; i++) {
-        const enum rc rc = rc_of(mdb_dbi_open(txn, table_names[i], MDB_CREATE, &k->dbi[i]));
+        const enum rc rc = rc_of(mdb_dbi_open(txn, table_names[i], is_new ? MDB_CREATE : 0, &k->dbi[i]));
         if (rc != RC_OK) {
             mdb_txn_abort(txn);
-            return rc;
+            return rc == RC_NOT_FOUND ? RC_CORRUPT : rc;
         }
     }
     return rc_of(commit_txn(txn));
@@ -661,15 +678,16 @@ static enum rc lmdb_publish(struct kv *kv)
 struct open_args {
     struct kv_lmdb *k;
     uint64_t map_bytes;
+    bool is_new;
 };
 
 static enum rc open_guarded(void *ctx)
 {
     struct open_args *a = ctx;
-    return env_open(a->k, a->map_bytes);
+    return env_open(a->k, a->map_bytes, a->is_new);
 }
 
-static enum rc generation_open(const char *dir, uint64_t generation, uint64_t map_bytes, struct kv **out)
+static enum rc generation_open(const char *dir, uint64_t generation, uint64_t map_bytes, bool is_new, struct kv **out)
 {
     static const struct kv_ops ops = {
         .begin = lmdb_begin,
@@ -689,7 +707,7 @@ static enum rc generation_open(const char *dir, uint64_t generation, uint64_t ma
     k->dir = mem_strndup(dir, strlen(dir));
     k->generation = generation;
     bool is_lost;
-    const enum rc rc = kv_lmdb_guard(open_guarded, &(struct open_args){k, map_bytes}, &is_lost);
+    const enum rc rc = kv_lmdb_guard(open_guarded, &(struct open_args){k, map_bytes, is_new}, &is_lost);
     if (rc != RC_OK) {
         if (k->env && !is_lost) {
             mdb_env_close(k->env);
@@ -739,7 +757,7 @@ static enum rc generation_make(const char *dir, uint64_t map_bytes, struct kv **
         rc = generation_allocate(dir, generation, true);
     }
     if (rc == RC_OK) {
-        rc = generation_open(dir, generation, map_bytes, out);
+        rc = generation_open(dir, generation, map_bytes, true, out);
     }
     if (host_error_is_temporary(rc)) {
         generation_remove(dir, generation, 0);
@@ -775,5 +793,5 @@ enum rc kv_lmdb_open(const char *dir, uint64_t map_bytes, struct kv **out)
         rc = generation_allocate(dir, generation, true);  // It may be a sparse copy.
     } while (rc == RC_NO_SPACE && ask_for_room(LOCK_BYTES));
     TRY(rc);
-    return generation_open(dir, generation, map_bytes, out);
+    return generation_open(dir, generation, map_bytes, false, out);
 }

@@ -14,6 +14,7 @@
 // checked and dropped. The store failing ends the process (P6); its contents found damaged while running too:
 // the next start rebuilds it.
 #include "metastore/meta_fsm.h"
+#include "metastore/tree_stored.h"
 #include "node/base/host_error.h"
 #include "node/base/limits.h"
 #include "node/base/log.h"
@@ -599,32 +600,6 @@ const struct fsm_ops meta_fsm_ops = {
 
 // ---- opening ----------------------------------------------------------------------------------------------
 
-static enum rc open_tree(void *ctx)
-{
-    struct meta_fsm *f = ctx;
-    TRY(tree_open(&f->tree, f->generation->kv));
-    return tree_verify(&f->tree);
-}
-
-static enum rc open_store(struct meta_fsm *f)
-{
-    struct kv *kv;
-    TRY(kv_lmdb_open(f->config.dir, f->config.map_bytes, &kv));
-    f->generation = generation_create(kv);
-    bool is_lost;
-    const enum rc rc = kv_lmdb_guard(open_tree, f, &is_lost);
-    if (rc != RC_OK) {
-        if (!is_lost) {
-            tree_close(&f->tree);
-            kv_close(kv);
-        }
-        free(f->generation);
-        f->generation = NULL;
-        f->tree = (struct tree){0};
-    }
-    return rc;
-}
-
 enum rc meta_fsm_open(struct meta_fsm *f, const struct meta_fsm_config *config, bool *is_damaged,
                       bool *is_new)
 {
@@ -632,10 +607,11 @@ enum rc meta_fsm_open(struct meta_fsm *f, const struct meta_fsm_config *config, 
     *is_damaged = false;
     enum rc rc = RC_NO_FILE;
     if (config->dir) {
-        rc = open_store(f);
+        rc = tree_open_stored(&f->tree, config->dir, config->map_bytes);
         *is_damaged = rc == RC_CORRUPT;
     }
     if (rc == RC_OK) {
+        f->generation = generation_create(f->tree.kv);
         f->is_published = true;
     } else if (rc == RC_NO_FILE || rc == RC_CORRUPT) {
         struct kv *kv = NULL;

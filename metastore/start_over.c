@@ -4,47 +4,18 @@
 // whether it is whole.
 #include "metastore/metastore.h"
 #include "metastore/tree_internal.h"
-
-struct opened {
-    struct kv *kv;
-    struct tree tree;
-};
-
-static enum rc open_tree(void *ctx)
-{
-    struct opened *o = ctx;
-    TRY(tree_open(&o->tree, o->kv));
-    return tree_verify(&o->tree);
-}
-
-static void close_store(struct opened *o)
-{
-    tree_close(&o->tree);
-    kv_close(o->kv);
-}
-
-static enum rc open_store(const char *dir, uint64_t map_bytes, struct opened *o)
-{
-    *o = (struct opened){0};
-    TRY(kv_lmdb_open(dir, map_bytes, &o->kv));
-    bool is_lost;
-    const enum rc rc = kv_lmdb_guard(open_tree, o, &is_lost);
-    if (rc != RC_OK && !is_lost) {
-        close_store(o);
-    }
-    return rc;
-}
+#include "metastore/tree_stored.h"
 
 enum rc metastore_survey(const char *dir, uint64_t map_bytes, void (*each)(void *ctx, const struct meta_change *c),
                          void *ctx)
 {
-    struct opened o;
-    TRY(open_store(dir, map_bytes, &o));
+    struct tree tree;
+    TRY(tree_open_stored(&tree, dir, map_bytes));
     struct buf changes;
     buf_init(&changes);
-    tree_walk(&o.tree, &changes);
-    const enum rc rc = o.tree.rc;
-    close_store(&o);
+    tree_walk(&tree, &changes);
+    const enum rc rc = tree.rc;
+    tree_close_stored(&tree);
     struct reader r = reader_of(buf_span(&changes));
     struct meta_change c;
     struct meta_path path;
@@ -57,15 +28,15 @@ enum rc metastore_survey(const char *dir, uint64_t map_bytes, void (*each)(void 
 
 enum rc metastore_start_over(const char *dir, uint64_t map_bytes)
 {
-    struct opened o;
-    TRY(open_store(dir, map_bytes, &o));
-    tree_begin(&o.tree);
-    o.tree.meta.applied_index = o.tree.meta.applied_term = 0;
-    o.tree.meta.config_index = o.tree.meta.config_len = 0;
-    enum rc rc = tree_commit(&o.tree);
+    struct tree tree;
+    TRY(tree_open_stored(&tree, dir, map_bytes));
+    tree_begin(&tree);
+    tree.meta.applied_index = tree.meta.applied_term = 0;
+    tree.meta.config_index = tree.meta.config_len = 0;
+    enum rc rc = tree_commit(&tree);
     if (rc == RC_OK) {
-        rc = kv_sync(o.kv);
+        rc = kv_sync(tree.kv);
     }
-    close_store(&o);
+    tree_close_stored(&tree);
     return rc;
 }

@@ -1,0 +1,183 @@
+// SPDX-License-Identifier: Apache-2.0
+// A store that opens after damage must also be safe to write to.
+// links: metastore node/base proto consensus consensus/raft consensus/solo gen
+#include "meta_fixture.h"
+#include "metastore/tree_stored.h"
+#include "node/base/env.h"
+#include "tests/unit/suite.h"
+#include <fcntl.h>
+#include <sys/stat.h>
+
+enum { MAP_BYTES = 16 << 20, NAMES = 60, FILE_BYTES_MAX = 2 << 20 };
+
+// Thousands of stores are written here, and none has to survive a crash.
+int fsync(int fd)
+{
+    return 0;
+}
+
+int fdatasync(int fildes)
+{
+    return 0;
+}
+
+static enum rc open_bench(struct bench *b, const char *dir)
+{
+    *b = (struct bench){.stamp_ms = 1000};
+    TRY(tree_open_stored(&b->tree, dir, MAP_BYTES));
+    b->kv = b->tree.kv;
+    b->index = b->tree.meta.applied_index;
+    return RC_OK;
+}
+
+// Puts and deletes entries in one transaction. Some are too large for a page.
+static void change(struct bench *b, struct rng *rng, uint32_t names, uint32_t count)
+{
+    static char payload[9000];
+    memset(payload, 'p', sizeof(payload) - 1);
+    for (uint32_t i = 0; i < count; i++) {
+        char name[32];
+        snprintf(name, sizeof(name), "queue-%u", (unsigned)rng_below(rng, names));
+        const size_t bytes = rng_below(rng, rng_below(rng, 20) == 0 ? sizeof(payload) : 200);
+        if (rng_below(rng, 4) == 0) {
+            const enum rc rc = bench_delete(b, name, META_IF_ANY);
+            HOT(rc == RC_OK || rc == RC_NOT_FOUND);
+        } else {
+            HOT(bench_put(b, name, payload + sizeof(payload) - 1 - bytes, META_IF_ANY) == RC_OK);
+        }
+    }
+    HOT(tree_commit(&b->tree) == RC_OK);
+}
+
+static int open_below(const char *dir, const char *name, int flags)
+{
+    char path[512];
+    snprintf(path, sizeof(path), "%s/%s", dir, name);
+    return open(path, flags | O_CLOEXEC, 0600);
+}
+
+static bool was_copied(const char *dir)
+{
+    char path[512];
+    snprintf(path, sizeof(path), "%s/gen-1", dir);
+    return access(path, F_OK) != 0;
+}
+
+static char *store_of(struct span file)
+{
+    char *dir = temp_dir();
+    kv_close(back_create(BACK_LMDB, dir));
+    const int fd = open_below(dir, "gen-1/data.mdb", O_WRONLY);
+    HOT(write(fd, file.ptr, file.len) == (ssize_t)file.len);
+    close(fd);
+    return dir;
+}
+
+enum outcome { HARMLESS, COPIED, REFUSED, OUTCOMES };
+
+// Damage to the newer meta page may bring back the transaction before, as a crash does.
+static enum outcome use_store(struct span file, const uint64_t last_digests[2], struct rng *rng)
+{
+    char *dir = store_of(file);
+    struct bench b;
+    const enum rc rc = open_bench(&b, dir);
+    if (rc != RC_OK) {
+        ck_assert_int_eq(rc, RC_CORRUPT);
+        temp_remove(dir);
+        return REFUSED;
+    }
+    HOT(tree_digest(&b.tree) == last_digests[0] || tree_digest(&b.tree) == last_digests[1]);
+    for (int i = 0; i < 4; i++) {
+        change(&b, rng, NAMES, 8);
+    }
+    const uint64_t digest = tree_digest(&b.tree);
+    bench_close(&b);
+    HOT(open_bench(&b, dir) == RC_OK);
+    HOT(tree_digest(&b.tree) == digest && tree_check(&b.tree) == RC_OK);
+    bench_close(&b);
+    const enum outcome outcome = was_copied(dir) ? COPIED : HARMLESS;
+    temp_remove(dir);
+    return outcome;
+}
+
+// A page begins with its header and is filled from its end, so short lists of free pages are found there.
+static size_t choose_byte(struct rng *rng, size_t file_bytes)
+{
+    const size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
+    const size_t page = rng_below(rng, file_bytes / page_bytes);
+    switch (rng_below(rng, 4)) {
+    case 0:
+        return page % 2 * page_bytes + rng_below(rng, 152);
+    case 1:
+        return page * page_bytes + rng_below(rng, 20);
+    default:
+        return (page + 1) * page_bytes - 1 - rng_below(rng, 200);
+    }
+}
+
+START_TEST(a_store_that_opens_with_a_flipped_bit_keeps_all_later_changes)
+{
+    static uint8_t file[FILE_BYTES_MAX];
+    kv_lmdb_stop_waiting();
+    struct rng rng;
+    rng_seed(&rng, (uint64_t)_i);
+    char *dir = temp_dir();
+    struct bench b;
+    bench_open(&b, back_create(BACK_LMDB, dir));
+    uint64_t last_digests[2];
+    for (int i = 0; i < 3 + _i % 2; i++) {
+        change(&b, &rng, NAMES, 20);
+        last_digests[i % 2] = tree_digest(&b.tree);
+    }
+    bench_close(&b);
+    const int fd = open_below(dir, "gen-1/data.mdb", O_RDONLY);
+    const ssize_t bytes = read(fd, file, sizeof(file));
+    ck_assert(bytes > 0 && bytes < FILE_BYTES_MAX);
+    close(fd);
+    temp_remove(dir);
+    uint32_t counts[OUTCOMES] = {0};
+    for (int round = 0; round < 300; round++) {
+        const size_t at = choose_byte(&rng, (size_t)bytes);
+        const uint8_t bit = (uint8_t)(1U << rng_below(&rng, 8));
+        file[at] ^= bit;
+        counts[use_store(span_of(file, (size_t)bytes), last_digests, &rng)]++;
+        file[at] ^= bit;
+    }
+    ck_assert(counts[HARMLESS] > 0 && counts[COPIED] > 0 && counts[REFUSED] > 0);
+}
+END_TEST
+
+// A reader keeps pages from being used again, which makes the lists of free pages many and long.
+START_TEST(an_intact_store_is_never_copied)
+{
+    struct rng rng;
+    rng_seed(&rng, (uint64_t)_i);
+    char *dir = temp_dir();
+    struct bench b;
+    bench_open(&b, back_create(BACK_LMDB, dir));
+    for (int round = 0; round < 12; round++) {
+        struct kv_txn *reader;
+        ck_assert_int_eq(kv_begin(b.kv, false, &reader), RC_OK);
+        for (int i = 0; i < round; i++) {
+            change(&b, &rng, 5000, (uint32_t)rng_below(&rng, i == 5 ? 3000 : 50));
+        }
+        kv_abort(reader);
+        change(&b, &rng, 5000, 100);
+        bench_close(&b);
+        ck_assert_int_eq(open_bench(&b, dir), RC_OK);
+        ck_assert(!was_copied(dir));
+    }
+    bench_close(&b);
+    temp_remove(dir);
+}
+END_TEST
+
+int main(void)
+{
+    TCase *t = tcase_create("stored");
+    tcase_set_timeout(t, 120);
+    // Seed 10 turns the root into an earlier one.
+    tcase_add_loop_test(t, a_store_that_opens_with_a_flipped_bit_keeps_all_later_changes, 8, 12);
+    tcase_add_loop_test(t, an_intact_store_is_never_copied, 0, 2);
+    return suite_run("tree_stored", t);
+}
