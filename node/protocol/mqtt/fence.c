@@ -124,8 +124,8 @@ static void on_written(void *ctx, const struct meta_result *result)
         free(f);
         return;
     }
-    // A full store takes no other member's write either, and only consumers may be able to free its disk.
-    if (result->rc == RC_OK || result->rc == RC_NO_SPACE) {
+    // Even a full store is waited for, since it may have room again when another member's write arrives.
+    if (result->rc == RC_OK) {
         f->passed = f->begun;
     } else {
         retry_later(&f->retry, RETRY_FAILED, mqtt_now_ns(f->source->client->service));

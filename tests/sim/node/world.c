@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // One run of whole nodes, through the phases that world.h describes.
+#include "tests/sim/node/metadata_limit.h"
 #include "tests/sim/node/parts.h"
 #include <stdlib.h>
 
@@ -95,6 +96,14 @@ uint64_t world_metadata_entries(struct world *w, uint32_t node)
 {
     thread_visit(machine_of(w, node));
     return image_metadata_entries();
+}
+
+void world_set_metadata_full(struct world *w, bool is_full)
+{
+    for (uint32_t node = 1; node <= w->nodes_count; node++) {
+        thread_visit(machine_of(w, node));
+        image_set_metadata_full(is_full);
+    }
 }
 
 void world_count(struct world *w, const char *name, uint64_t amount)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A QoS 2 message of a shared subscription belongs to the member that it is sent to (MQTT 5.0 §4.8.2).
 // links: world
+#include "tests/sim/node/metadata_limit.h"
 #include "tests/unit/node/mqtt_hub.h"
 
 #define FILTER "$share/g/w"
@@ -178,6 +179,43 @@ START_TEST(a_member_that_leaves_during_its_write_shares_no_message_with_the_next
 }
 END_TEST
 
+// The store refuses the other's fence, and has room again when the hub's write arrives. _i is the other's
+// QoS.
+START_TEST(a_store_that_is_full_for_a_moment_gives_no_message_to_two_members)
+{
+    struct peer *hub = begin_with_member(true, 0);
+    struct peer *other = mqtt_open_subscriber((struct login){3, .id = "other"}, FILTER, (uint8_t)_i);
+    wait_ms(1000);
+    world_set_metadata_full(fixture.world, true);
+    leave_during_write(hub, 6);
+    world_set_metadata_full(fixture.world, false);
+    wait_ms(5000);
+    struct taken t = {0};
+    take(other, &t, NUMBERS_MAX);
+    take(open_hub(1, 0), &t, NUMBERS_MAX);
+    expect_each_once(&t, 6);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_returned_message_waits_until_a_full_store_has_room)
+{
+    struct peer *hub = begin_with_member(false, 0);
+    subscribe(hub, FILTER, 1);
+    publish(2, 8);
+    wait_ms(1000);
+    struct peer *other = open_other(false);
+    world_set_metadata_full(fixture.world, true);
+    hang_up(hub);
+    wait_ms(20000);
+    ck_assert(other->received.len == 0 && !other->has_ended);
+    world_set_metadata_full(fixture.world, false);
+    wait_ms(2000);
+    expect_numbers(other, 0, 2);
+    fixture_end();
+}
+END_TEST
+
 // The queue gives the messages of a frozen node to the other member. That node then wakes up, and finds its
 // deliveries together with the other's writes. _i is the other's QoS.
 START_TEST(a_member_on_a_frozen_node_takes_nothing_that_has_gone_to_the_next)
@@ -256,6 +294,8 @@ int main(void)
     tcase_add_loop_test(tests, a_session_that_ends_leaves_others_only_what_it_was_not_sent, 0, 4);
     tcase_add_loop_test(tests, each_message_reaches_one_member_whenever_one_leaves, 0, 56);
     tcase_add_loop_test(tests, a_member_that_leaves_during_its_write_shares_no_message_with_the_next, 0, 6);
+    tcase_add_loop_test(tests, a_store_that_is_full_for_a_moment_gives_no_message_to_two_members, 0, 3);
+    tcase_add_test(tests, a_returned_message_waits_until_a_full_store_has_room);
     tcase_add_loop_test(tests, a_member_on_a_frozen_node_takes_nothing_that_has_gone_to_the_next, 1, 3);
     tcase_add_loop_test(tests, a_message_that_its_queue_still_has_goes_to_no_other_after_its_member_is_done,
                         0, 2);

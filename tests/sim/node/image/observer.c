@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Starts the node's own main function, and looks into the node for the world's checks. It changes nothing
-// but the level at which some clusters are founded.
+// but the level at which some clusters are founded, and the size limit of the metadata store.
 #include "consensus/host/host_core.h"
+#include "metastore/metastore_internal.h"
 #include "node/base/gate.h"
 #include "node/base/level.h"
 #include "node/base/log.h"
@@ -10,6 +11,7 @@
 #include "node/queue/queue_admin.h"
 #include "node/server/node.h"
 #include "tests/sim/node/kernel.h"
+#include "tests/sim/node/metadata_limit.h"
 #include "tests/sim/node/standby_holdings.h"
 #include "tests/sim/sim_layout.h"
 #include <getopt.h>
@@ -188,6 +190,11 @@ uint64_t image_metadata_entries(void)
     struct metastore_status status;
     metastore_status(node->cluster.metastore, &status);
     return status.nodes;
+}
+
+void image_set_metadata_full(bool is_full)
+{
+    node->cluster.metastore->config.map_bytes = is_full ? 1 : node->cluster.map_bytes;
 }
 
 uint64_t image_unproven_passes(void)
