@@ -7,6 +7,9 @@
 #include "node/broker/rules.h"
 #include "node/config/rules.h"
 
+// vhosts.c. The result points into `r` and to `name`.
+struct broker_vhost_info vhost_info_of(const Warren__VhostRecord *r, const char *name, uint64_t serial);
+
 // limits.c. The same as op_queue_fits and op_require_queue_fits, for struct record_edit.
 MUST_USE bool vhost_fits(struct broker *b, const struct meta_path *vhost, struct buf *why);
 void vhost_require_fits(struct broker *b, struct meta_command *c);

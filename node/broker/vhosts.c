@@ -69,19 +69,24 @@ void vhost_told(struct broker *b, struct span name, const struct meta_change *c)
     v->record = r;
     v->policies.has_new_defaults |= !is_new && broker_vhost_role_epoch(v) != role_epoch;
     v->default_queue_type = r->default_queue_type[0] ? r->default_queue_type : NULL;
-    v->info = (struct broker_vhost_info){.name = v->name,
-                                         .description = r->description,
-                                         .default_queue_type = r->default_queue_type,
-                                         .tags = (const char *const *)r->tags,
-                                         .tags_count = (uint32_t)r->n_tags,
-                                         .compatibility = (uint8_t)r->compatibility,
-                                         .is_protected = r->is_protected,
-                                         .max_connections = record_limit_value(r->max_connections),
-                                         .max_queues = record_limit_value(r->max_queues),
-                                         .serial = v->info.serial};
+    v->info = vhost_info_of(r, v->name, v->info.serial);
 }
 
 // ---- lookups ----
+
+struct broker_vhost_info vhost_info_of(const Warren__VhostRecord *r, const char *name, uint64_t serial)
+{
+    return (struct broker_vhost_info){.name = name,
+                                      .description = r->description,
+                                      .default_queue_type = r->default_queue_type,
+                                      .tags = (const char *const *)r->tags,
+                                      .tags_count = (uint32_t)r->n_tags,
+                                      .compatibility = (uint8_t)r->compatibility,
+                                      .is_protected = r->is_protected,
+                                      .max_connections = record_limit_value(r->max_connections),
+                                      .max_queues = record_limit_value(r->max_queues),
+                                      .serial = serial};
+}
 
 struct broker_vhost *broker_vhost_find(struct broker *b, struct span name)
 {

@@ -71,15 +71,7 @@ static enum copy_result vhost_put(struct copy_sink *s, struct span name, struct 
         return COPY_DONE;
     }
     Warren__VhostRecord *r = copy_unpack(&warren__vhost_record__descriptor, value);
-    const struct broker_vhost_info info = {.name = s->scope.name,
-                                           .description = r->description,
-                                           .default_queue_type = r->default_queue_type,
-                                           .tags = (const char *const *)r->tags,
-                                           .tags_count = (uint32_t)r->n_tags,
-                                           .compatibility = (uint8_t)r->compatibility,
-                                           .is_protected = r->is_protected,
-                                           .max_connections = record_limit_value(r->max_connections),
-                                           .max_queues = record_limit_value(r->max_queues)};
+    const struct broker_vhost_info info = vhost_info_of(r, s->scope.name, 0);
     uint32_t parts = VHOST_DESCRIPTION | VHOST_QUEUE_TYPE | VHOST_TAGS | VHOST_PROTECTION |
                      VHOST_MAX_CONNECTIONS | VHOST_MAX_QUEUES;
     if (info.compatibility != s->scope.vhost->info.compatibility) {
