@@ -215,7 +215,7 @@ def run(request):
     rng = random.Random(seed)
     conf = f"warren.workers = {rng.choice((1, 2))}\nwarren.wal_file_bytes = {rng.choice((4, 16, 64)) << 20}\nwarren.memtable_bytes = {rng.choice((8, 32)) << 20}\n"
     print(f"# CHAOS_SEED={seed} CHAOS_S={CHAOS_S:.0f}: " + conf.replace("\n", ", "), flush=True)
-    with ChaosCluster(3, conf=conf + FLOWS_CONF, power="WARREN_SANITIZED" not in os.environ, disk_mib=1024) as c, Machine(os.path.join(c.root, "machine")) as machine:
+    with ChaosCluster(3, conf=conf + FLOWS_CONF, disk_mib=1024) as c, Machine(os.path.join(c.root, "machine")) as machine:
         chaos = Chaos(c, seed)
         chaos.machine = machine
         declare(c)

@@ -10,6 +10,7 @@ from flood import (IS_SANITIZED, MB, Flooder, PeakMemory, assert_all_in_order, c
 from metrics import Scrape
 from raw_client import counts, one_write
 from waiting import wait_until
+from warren import Cluster
 
 pytestmark = pytest.mark.long
 TYPES = ["classic", "quorum", "stream"]
@@ -118,9 +119,18 @@ def test_a_commit_is_copied_only_as_memory_allows(node):
     assert take(node.port("n1"), names[-1], len(bodies)) == bodies
 
 
+@pytest.fixture
+def small_node():
+    """Its watermark is not raised for sanitizers, so they must give freed memory back."""
+    env = {"ASAN_OPTIONS": f"{os.environ.get('ASAN_OPTIONS', '')}:quarantine_size_mb=8"}
+    with (Cluster(1, "vm_memory_high_watermark.absolute = 150MB\n", env) if IS_SANITIZED
+          else capped_cluster(1, watermark_mb=150)) as cluster:
+        yield cluster
+
+
 @pytest.mark.smoke
-@pytest.mark.skipif(IS_SANITIZED, reason="the limit follows the watermark, which is raised for sanitizers")
-def test_open_transactions_share_a_limit(node):
+def test_open_transactions_share_a_limit(small_node):
+    node = small_node
     client = login(node.port("n1"), channels=10)
     client.declare("q")
     with PeakMemory(node) as memory:
