@@ -99,8 +99,8 @@ def half_open(c):
 
 
 @pytest.mark.parametrize("send", [amqp, cluster_port, command_socket, half_open])
-def test_garbage_ends_no_node_and_costs_nothing_lasting(cluster, send):
-    nodes = ("n1", "n2", "n3")
+def test_garbage_ends_no_node_and_costs_nothing_lasting(own_cluster, send):
+    cluster, nodes = own_cluster, ("n1", "n2", "n3")
     pids = [cluster.pid(n) for n in nodes]
     send(cluster)
     before = {n: cluster.memory(n) for n in nodes}

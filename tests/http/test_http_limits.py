@@ -26,8 +26,9 @@ MIB = 1 << 20
 IS_SANITIZED = "WARREN_SANITIZED" in os.environ
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def node():
+    """Each test has a new node, since memory that an earlier one has freed would hide its growth."""
     cap = {"WARREN_WRAP": f"prlimit --data={512 * MIB}"}
     if IS_SANITIZED:  # The freed memory that it keeps would raise the alarm.
         cap = {"ASAN_OPTIONS": f"{os.environ.get('ASAN_OPTIONS', '')}:quarantine_size_mb=8"}

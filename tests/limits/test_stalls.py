@@ -9,7 +9,7 @@ from http_api import Api
 from metrics import Scrape, fetch
 from turns import TURN_MAX_MS, TURN_MAX_STEPS, no_stall, now_ms
 from waiting import wait_until
-from warren import WORKERS
+from warren import WORKERS, Cluster
 
 # A sanitizer makes costly patterns so slow that a policy for more names would time out.
 QUEUES = [f"{'orders' * 8}{i:03}" for i in range(10 if IS_SANITIZED else 200)]
@@ -17,13 +17,16 @@ LONG_QUEUES = [f"{'a' * 240}{i:03}" for i in range(1 if IS_SANITIZED else 20)]
 BINDINGS = 20000
 
 
+def all_queues():
+    return [{"name": name, "durable": True, "arguments": {"x-queue-type": "classic"}}
+            for name in QUEUES + LONG_QUEUES]
+
+
 @pytest.fixture(scope="module")
 def api(single):
-    queues = [{"name": name, "durable": True, "arguments": {"x-queue-type": "classic"}}
-              for name in QUEUES + LONG_QUEUES]
     bindings = [{"source": "amq.direct", "destination": QUEUES[i % len(QUEUES)], "destination_type": "queue",
                  "routing_key": str(i)} for i in range(BINDINGS)]
-    Api(single).expect(204, "POST", "definitions/%2F", {"queues": queues, "bindings": bindings})
+    Api(single).expect(204, "POST", "definitions/%2F", {"queues": all_queues(), "bindings": bindings})
     return Api(single)
 
 
@@ -81,12 +84,14 @@ def heap_bytes(single, api):
     return memory["total"]["rss"] - memory["code"]
 
 
-def test_a_pattern_with_many_groups_takes_little_memory(single, api):
-    before = heap_bytes(single, api)
-    api.put("policies/%2F/groups", {"pattern": f"^(?:{'(x?)' * 500}a)*[!#]", "definition": {"max-length": 1}})
-    grown = heap_bytes(single, api) - before
-    api.expect(204, "DELETE", "policies/%2F/groups")
-    assert grown < 32 << 20
+def test_a_pattern_with_many_groups_takes_little_memory():
+    policy = {"pattern": f"^(?:{'(x?)' * 500}a)*[!#]", "definition": {"max-length": 1}}
+    with Cluster(1) as node:
+        api = Api(node)
+        api.expect(204, "POST", "definitions/%2F", {"queues": all_queues()})
+        before = heap_bytes(node, api)
+        api.put("policies/%2F/groups", policy)
+        assert heap_bytes(node, api) - before < 32 << 20
 
 
 def test_bindings_are_filtered_first_and_listed_in_slices(single, api):
