@@ -67,7 +67,8 @@ def test_the_configured_limits_apply(box):
 
 
 def test_a_client_that_never_reads_is_no_longer_read(box):
-    with running(box, "") as (_, port), StreamClient(port, timeout=3) as deaf:
+    with running(box, "") as (_, port), StreamClient(port, timeout=PATIENCE_S) as deaf:
+        deaf.timeout = 3
         requests = frame(Key.COMMAND_VERSIONS, struct.pack(">II", 1, 0)) * 10000
         with pytest.raises(TimeoutError):
             for _ in range(1000):
