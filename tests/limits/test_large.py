@@ -18,13 +18,13 @@ def small(c, seconds):
     return Load(queue="small", publish_port=c.port("n1"), consume_port=c.port("n3"), rate=5000, window=5000, seconds=seconds, drain=60)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster():
     with Cluster(3, conf=f"max_message_size = {HUGE}\n") as c:
         yield c
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def idle(cluster):
     """Each node's memory before any load."""
     return idle_of(cluster)

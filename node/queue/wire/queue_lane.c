@@ -38,6 +38,7 @@ struct letter {  // To another worker.
     struct block *lent;  // Holds `tail`; NULL: the items are whole.
     struct span tail;    // The end of the last item,
     size_t last_at;      // which starts here.
+    bool has_large_item;
 };
 
 static struct batch *batch_take(struct queue_lanes *l)
@@ -298,7 +299,12 @@ void queue_lane_forward(struct queue_lane *lane, const struct queue_item *item)
     const size_t at = queue_lane_begin(lane, item->type, item->group, item->session, item->attach);
     lane->out.ptr[at + offsetof(struct queue_item_wire, credit)] = item->credit;
     queue_item_set_flags(&lane->out, at, item->flags);
-    buf_span_bytes(&lane->out, item->body);
+    if (block_is_disposable(item->body)) {
+        block_move(buf_extend(&lane->out, item->body.len), item->body);
+    } else {
+        buf_span_bytes(&lane->out, item->body);
+    }
+    lane->has_large_item |= item->body.len >= BLOCK_BYTES_MIN;
     buf_span_bytes(&lane->out, lane->lanes->lent);
     queue_item_end(&lane->out, at);
 }
@@ -334,6 +340,11 @@ static void letter_open(void *arg)
     // This comes first, so that the sender can fill the next letter meanwhile.
     atomic_fetch_sub_explicit(&letter->lane->shared_unread_bytes, letter->delivery_bytes, memory_order_relaxed);
     const struct span all = buf_span(&letter->bytes);
+    struct block *own = NULL;
+    if (letter->has_large_item) {  // Its receiver keeps this memory or moves it, as if it had come from the network.
+        own = block_adopt(&letter->bytes);
+        own->is_disposable = true;
+    }
     letter->receive(letter->to, span_of(all.ptr, letter->last_at));
     if (letter->lent) {
         block_borrow(letter->lent);
@@ -343,6 +354,7 @@ static void letter_open(void *arg)
         letter->lent->has_room = false;
         block_release(letter->lent);
     }
+    block_release(own);
     buf_deinit(&letter->bytes);
     free(letter);
 }
@@ -361,15 +373,18 @@ static void post_to_worker(struct queue_lane *lane, size_t last_at, struct block
                                   .bytes = lane->out,
                                   .lent = block ? block_lend(block, with_room) : NULL,
                                   .tail = tail,
-                                  .last_at = last_at};
+                                  .last_at = last_at,
+                                  .has_large_item = lane->has_large_item};
         letter->delivery_bytes = lane->unposted_bytes;
         atomic_fetch_add_explicit(&lane->shared_unread_bytes, lane->unposted_bytes, memory_order_relaxed);
         // Large batches alternate with small ones, so their size is forgotten slowly.
-        lane->posted_bytes = max_u64(lane->out.len, min_u64(lane->posted_bytes, LIMIT_FRAME_BYTES) / 8 * 7);
+        const size_t batch_bytes = lane->has_large_item ? 0 : lane->out.len;
+        lane->posted_bytes = max_u64(batch_bytes, min_u64(lane->posted_bytes, LIMIT_FRAME_BYTES) / 8 * 7);
         buf_init(&lane->out);
         l->post(l->post_ctx, lane->worker, letter_open, letter);
     }
     lane->unposted_bytes = 0;
+    lane->has_large_item = false;
     lane->out.len = 0;
 }
 

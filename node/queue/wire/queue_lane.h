@@ -44,6 +44,7 @@ struct queue_lane {
     uint32_t node, worker;
     struct buf out;             // Items of the batch being filled.
     size_t posted_bytes;        // The size of the larger recent batches that went to another worker.
+    bool has_large_item;        // One of the items for another worker is large enough for a block.
     struct carrier_link *link;  // Always empty if the node is our own.
     // Bytes of deliveries without credit (queue_legacy.h) for another worker: those in `out`, and those that it has not read yet.
     size_t unposted_bytes;
