@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The progress of members that catch up, by snapshot or from the log.
 #include "consensus/host/host_catch_up.h"
+#include "consensus/host/host_copy_progress.h"
 #include "consensus/host/host_transfer.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
@@ -10,6 +11,7 @@ enum {
     ELAPSED_MS_MIN = 100,  // The first piece alone gives no rate.
     FAR_BYTES = 1 << 20,
     VISITED_MAX = 1000,
+    RESTARTS_MAX = 3,  // After so many, sending the same bytes again is no progress.
 };
 
 static uint64_t per_second(uint64_t bytes, uint64_t elapsed_ns)
@@ -77,6 +79,54 @@ struct catch_up group_catch_up(const struct group *g, uint32_t position)
         c.bytes_per_s = per_second(s->sent_bytes + s->offset, host_now(h) - s->began);
     }
     return c;
+}
+
+static bool waits_for_others(const struct host *h, const struct peer *p, const struct snap_send *s,
+                             bool needs_snapshot)
+{
+    if (s != NULL) {
+        return s->state == TRANSFER_RUNNING && !transfer_has_piece(s) && !s->is_reading;
+    }
+    if (needs_snapshot) {
+        return h->snap_sends_count >= host_snapshot_sends_max(h);
+    }
+    return p->blocked_count > 0 && meter_rate(&p->catch_up, host_now(h)) > 0;
+}
+
+enum copy_progress group_copy_progress(const struct group *g, uint32_t node, struct copy_mark *mark)
+{
+    struct consensus_status st;
+    group_status(g, &st);
+    const struct member *member = config_find_node(st.config, node);
+    if (st.role != ROLE_LEADER || member == NULL || member->replica_id == g->replica_id) {
+        return COPY_IDLE;
+    }
+    const uint32_t position = (uint32_t)(member - st.config->members);
+    if (member->is_voter && group_catch_up(g, position).bytes_left == 0) {
+        return COPY_IDLE;
+    }
+    const struct peer *p = host_peer(g->host, node);
+    const struct snap_send *s = transfer_find(g, member->replica_id);
+    struct copy_mark at = {.stored = g->ops->stored_by(g->replica, position)};
+    if (s != NULL) {
+        const uint64_t of_piece = s->is_repeat ? s->piece.bytes.len : s->offset;
+        at.sent_bytes = s->wanted == SNAPSHOT_POSITION_OFFER ? 0 : s->sent_bytes + of_piece;
+    } else if (p->fragment.group == g) {
+        at.sent_bytes = p->fragment.offset;
+    }
+    if (at.stored > mark->stored) {
+        *mark = at;
+        return COPY_ADVANCED;
+    }
+    if (at.sent_bytes > mark->sent_bytes) {
+        mark->sent_bytes = at.sent_bytes;
+        return COPY_ADVANCED;
+    }
+    if (at.sent_bytes < mark->sent_bytes && mark->restarts < RESTARTS_MAX) {
+        mark->sent_bytes = at.sent_bytes;
+        mark->restarts++;
+    }
+    return waits_for_others(g->host, p, s, at.stored < st.snapshot) ? COPY_WAITING : COPY_IDLE;
 }
 
 static bool is_far_behind(const struct group *g)

@@ -5,6 +5,7 @@
 // next step, takes it, and asks again. Members are added and removed through broker_member_change. A task
 // exists only while its queue has something to do, and it holds nothing that a new leader would need.
 #include "node/broker/placement/engine_change.h"
+#include "consensus/host/host_copy_progress.h"
 #include "node/base/escape.h"
 #include "node/base/feature.h"
 #include "node/base/log.h"
@@ -20,8 +21,10 @@ enum {
     MEMBER_MS = 2000,  // For one change of members. It is asked for again if that is not enough.
     // A move is taken back if its destination has been down for this long,
     DESTINATION_DOWN_MS = 10000,
-    // or does not lead after this long, plus a millisecond for each KiB in the queue.
-    MOVE_MS = 60000,
+    // or has made no progress for this long, plus a millisecond for each KiB in the queue. That leaves time
+    // to load a snapshot, or to repeat a transfer.
+    MOVE_IDLE_MS = 60000,
+    PROGRESS_CHECK_MS = 1000,
 };
 
 // The lists of tasks. The delay of each is constant, so each is ordered by time.
@@ -40,8 +43,10 @@ struct task {
     struct list link;
     bool is_asking;
     uint64_t due;
-    uint32_t destination;  // The move that `deadline` and `up_at` belong to.
-    uint64_t deadline, up_at;
+    uint32_t destination;  // The move that the next four fields belong to.
+    uint64_t up_at, checked_at;
+    uint64_t deadline;
+    struct copy_mark mark;
     struct op *request;  // A move that was asked for and is not in the record yet; may be NULL.
     uint32_t request_node;
 };
@@ -154,16 +159,33 @@ static bool is_up(struct broker *b, uint32_t node)
     return broker_node_by_id(b, node) && host_node_is_alive(b->config.host, node);
 }
 
+static void renew_deadline(struct task *t, uint64_t now)
+{
+    struct queue_info info;
+    const bool has_info = queue_replica_info(t->broker->config.queues, t->group, &info, NULL);
+    const uint64_t bytes = has_info ? info.ready_bytes + info.unacked_bytes : 0;
+    t->deadline = now + (MOVE_IDLE_MS + bytes / 1024) * NS_PER_MS;
+}
+
 // Each leader of the queue grants a move the whole time.
-static bool is_overdue(struct task *t, uint32_t destination)
+static bool is_overdue(struct task *t, const struct group *g, uint32_t destination)
 {
     struct broker *b = t->broker;
     const uint64_t now = membership_now(b);
-    struct queue_info info;
-    if (t->destination != destination && queue_replica_info(b->config.queues, t->group, &info, NULL)) {
+    if (t->destination != destination) {
         t->destination = destination;
-        t->deadline = now + (MOVE_MS + (info.ready_bytes + info.unacked_bytes) / 1024) * NS_PER_MS;
-        t->up_at = now;
+        t->up_at = t->checked_at = now;
+        t->mark = (struct copy_mark){0};
+        renew_deadline(t, now);
+    }
+    if (destination != 0 && now - t->checked_at >= PROGRESS_CHECK_MS * NS_PER_MS) {
+        const enum copy_progress progress = group_copy_progress(g, destination, &t->mark);
+        if (progress == COPY_ADVANCED) {
+            renew_deadline(t, now);
+        } else if (progress == COPY_WAITING) {
+            t->deadline += now - t->checked_at;
+        }
+        t->checked_at = now;
     }
     t->up_at = is_up(b, destination) ? now : t->up_at;
     return destination != 0 && (now >= t->deadline || now - t->up_at >= DESTINATION_DOWN_MS * NS_PER_MS);
@@ -255,15 +277,15 @@ static void run(struct task *t)
     for (uint32_t i = 0; i < v.record->members_count; i++) {
         v.down |= (uint32_t)(!is_up(b, v.record->members[i].node_id) || queue_member_is_lost(q, i)) << i;
     }
-    v.is_overdue = is_overdue(t, v.state.destination);
+    v.is_overdue = is_overdue(t, g, v.state.destination);
     if (t->request && serve_request(t, &v)) {
         return;
     }
     const struct engine_step step = engine_plan_next(&v);
     if (step.kind == ENGINE_WRITE && v.is_overdue && v.state.destination != status.leader_node) {
         log_warning(
-            "queue '%s' in vhost '%s' stays on this node: the node it was to move to is down or has not "
-            "caught up in time",
+            "queue '%s' in vhost '%s' stays on this node: the node it was to move to is down or makes no "
+            "progress",
             escape_name(q->pub.name).text, escape_name(span_str(q->vhost->name)).text);
     }
     take_step(t, g, &step);

@@ -131,6 +131,70 @@ START_TEST(a_message_that_takes_long_to_cross_is_sent_once)
 }
 END_TEST
 
+// The command gives up at once, so nothing begins the move anew if it is taken back.
+static void begin_slow_move(uint64_t messages, bool has_snapshot)
+{
+    if (has_snapshot) {
+        begin(1);  // Its WAL files are smaller than the backlog.
+    } else {
+        floods_count = 0;
+        fixture_begin(3, "warren.workers = 1\nwarren.wal_file_bytes = 33554432");
+    }
+    declare(1, "q", "classic");
+    flood_finish(flood_add(1, "q", 12 * MB / messages, 10, messages), 10000);
+    narrow_links(1, 20);
+    ck_assert(answer_has(1, world_request("move_queue", "q", "n3@n3", "--timeout=2", NULL), "under way"));
+}
+
+static bool has_member(const char *node)
+{
+    return answer_has(1, world_request("list_queues", "members", NULL), node);
+}
+
+START_TEST(a_move_goes_on_while_it_makes_progress)
+{
+    begin_slow_move(_i % 2 ? 1 : 120, _i / 2);
+    wait_ms(85000);
+    ck_assert_uint_eq(world_queue_leader(fixture.world, "/", "q"), 1);
+    wait_ms(40000);
+    ck_assert_uint_eq(world_queue_leader(fixture.world, "/", "q"), 3);
+    ck_assert(!has_member("n1@n1"));
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_move_waits_for_its_turn_behind_others)
+{
+    enum { QUEUES = 10 };
+    begin(1);
+    for (uint32_t i = 0; i < QUEUES; i++) {
+        declare(1, busy(i), "classic");
+        flood_finish(flood_add(1, busy(i), 2 * MB, 1, 1), 10000);
+    }
+    narrow_links(1, 20);
+    for (uint32_t i = 0; i < QUEUES; i++) {
+        world_command(fixture.world, 1, world_request("move_queue", busy(i), "n3@n3", "--timeout=2", NULL),
+                      NULL, NULL);
+    }
+    wait_ms(240000);  // The link needs 160 s for the bodies alone.
+    ck_assert(!has_member("n1@n1"));
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_move_that_stands_still_is_taken_back)
+{
+    begin_slow_move(120, _i > 0);  // A full disk stops only a snapshot, since the WAL has its space already.
+    ck_assert(has_member("n3@n3"));
+    ck_assert(world_inject(fixture.world, _i == 2 ? WORLD_DISK_FULL : WORLD_DISK_STALL, 3, 0, 200 * SIM_S));
+    narrow_links(10, 20);
+    wait_ms(90000);
+    ck_assert_uint_eq(world_queue_leader(fixture.world, "/", "q"), 1);
+    ck_assert(!has_member("n3@n3"));
+    fixture_end();
+}
+END_TEST
+
 // Node 1 leads all queues, and the publishers are on `node`.
 static const struct {
     const char *type;
@@ -271,6 +335,10 @@ int main(void)
     tests = add_part(suite, "leaders");
     tcase_add_loop_test(tests, a_leader_stays_while_the_replica_that_it_needs_catches_up, 0, 2);
     tcase_add_loop_test(tests, a_message_that_takes_long_to_cross_is_sent_once, 0, 4);
+    tests = add_part(suite, "moves");
+    tcase_add_loop_test(tests, a_move_goes_on_while_it_makes_progress, 0, 4);
+    tcase_add_test(tests, a_move_waits_for_its_turn_behind_others);
+    tcase_add_loop_test(tests, a_move_that_stands_still_is_taken_back, 0, 3);
     tests = add_part(suite, "sharing");
     tcase_add_loop_test(tests, floods_share_a_full_link_and_a_quiet_queue_passes_them, 0,
                         sizeof(LOADS) / sizeof(LOADS[0]));
