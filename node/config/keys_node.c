@@ -135,7 +135,8 @@ const struct config_key config_cluster_keys[] = {
     {"cluster_formation.k8s.seed_node", KEY_TEXT(discovery.seed_node), NULL,
      "The node that forms the cluster, in place of the first pod."},
     {"cluster_formation.target_cluster_size_hint", KEY_U32(discovery.size_hint, 0, CONFIG_PEERS_MAX), "0",
-     "With DNS or Kubernetes discovery, how many nodes must be present before a new cluster forms."},
+     "With DNS or Kubernetes discovery, how many nodes must be present before a new cluster forms. "
+     "Above 16, the limit of a cluster, it gives a warning."},
     KEY_END,
 };
 
