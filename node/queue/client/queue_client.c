@@ -608,12 +608,15 @@ static bool send_lane(struct queue_session *s, enum queue_stream stream)
             s->sent[stream]++;
             continue;
         }
+        // The leader sees no command before the whole item has arrived.
+        const size_t burst = queue_lane_burst(lane);
         do {
             buf_u32(&lane->out, item->len);
             buf_bytes(&lane->out, item->ptr, item->len);
             s->sent[stream]++;
             item = next_to_send(s, stream);
-        } while (item && !item->block && lane->out.len - at + item->len < COMMANDS_ITEM_BYTES);
+        } while (item && !item->block && lane->out.len - at <= burst &&
+                 lane->out.len - at + item->len < COMMANDS_ITEM_BYTES);
         queue_lane_end(lane, at);
     }
     return true;

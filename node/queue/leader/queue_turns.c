@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Which consumer may read and send next: the leader's side of the byte credit (wire/queue_grants.h).
 //
-// The consumers of one receiving worker take turns at its credit. A turn is an eighth of the window, or one
-// message. It lasts through a read from disk, so whatever is read for it is sent as soon as the read ends.
-// One session uses at most half of the window, which bounds what reaches a connection after it has paused.
+// The consumers of one receiving worker take turns at its credit. A turn is an eighth of the window and at
+// most the lane's burst, or one message. It lasts through a read from disk, so whatever is read for it is
+// sent as soon as the read ends. One session uses at most half of the window, which bounds what reaches a
+// connection after it has paused.
 //
 // Invariant: a receiver's `used` is the sum of its servers' `unread` and of the turns that are waiting.
 #include "node/queue/leader/queue_leader.h"
@@ -17,6 +18,12 @@ enum {
 static uint64_t window_of(const struct queue_receiver *to)
 {
     return queue_window_for(to->free_bytes);
+}
+
+static uint64_t turn_bytes(const struct queue_receiver *to)
+{
+    const uint64_t bytes = window_of(to) / TURNS_PER_WINDOW;
+    return to->lane ? min_u64(bytes, queue_lane_burst(to->lane)) : bytes;
 }
 
 static bool has_room(const struct queue_receiver *to, enum queue_credit credit)
@@ -130,7 +137,7 @@ static bool begin_turn(struct queue_server_consumer *c, enum queue_credit credit
     }
     c->turn.state = TURN_SENDING;
     c->turn.has_lane = false;
-    c->turn.left = window_of(to) / TURNS_PER_WINDOW;
+    c->turn.left = turn_bytes(to);
     return true;
 }
 
@@ -144,7 +151,13 @@ static bool lane_admits(struct queue_server_consumer *c, uint64_t number, uint64
 {
     struct queue_server *v = c->server;
     const bool is_last = number + 1 >= c->fsm->next_number;
-    if (v->lane->node == v->lane->lanes->node || (is_last && queue_lane_lets_pass(v->lane, bytes))) {
+    if (v->lane->node == v->lane->lanes->node) {
+        return true;
+    }
+    if (!queue_lane_run_admits(v->lane, v->replica->group, v->id, &c->turn.lane_wait, on_lane)) {
+        return false;
+    }
+    if (is_last && queue_lane_lets_pass(v->lane, bytes)) {
         return true;
     }
     const bool fits = queue_lane_takes(v->lane, bytes, QUEUE_ITEM_DELIVER, v->replica->group, v->id);
@@ -189,6 +202,8 @@ bool queue_turn_allows(struct queue_server_consumer *c, uint64_t number, uint64_
     }
     if (!t->has_lane && lane_admits(c, number, bytes)) {
         t->has_lane = true;
+        // The burst may have shrunk while it waited.
+        t->left = max_u64(min_u64(t->left, turn_bytes(v->receiver)), bytes);
         budget_leave(&t->lane_wait);
     }
     return t->has_lane;

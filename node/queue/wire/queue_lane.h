@@ -29,6 +29,7 @@ struct queue_lanes {
     struct list used;       // The lanes in which an item was begun since the last flush.
     struct carrier carrier;
     struct list crowded;    // The lanes at which somebody waits, or has just waited.
+    struct list awaited_runs;  // The runs behind which deliveries wait.
     struct list free;       // Batches for reuse.
     uint32_t free_count;
     size_t free_bytes;
@@ -66,6 +67,11 @@ struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t 
 // for the runs. A lane that takes nothing is asked again when it is writable, and from time to time.
 bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_type type, uint64_t group,
                       struct queue_session_id session);
+size_t queue_lane_burst(const struct queue_lane *lane);  // What it carries in about 10 ms.
+// Whether so little of the session's deliveries is unsent that more may follow. The leader's answers travel behind
+// them. If not, `w` waits for that, and then in the lane's line.
+bool queue_lane_run_admits(struct queue_lane *lane, uint64_t group, struct queue_session_id session,
+                           struct budget_waiter *w, budget_wake_fn *wake);
 // An item: begin, append its body to lane->out, end.
 size_t queue_lane_begin(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
                         struct queue_session_id session, uint32_t attach);
@@ -93,6 +99,8 @@ void queue_lanes_reset(struct queue_lanes *l, uint32_t node);
 // Whether the caller may add an item now. `has_room` is what queue_lane_takes says of it. If not, `w` waits in line.
 // `wake` then adds items at once, for as long as this admits them.
 bool queue_lane_admits(struct queue_lane *lane, bool has_room, struct budget_waiter *w, budget_wake_fn *wake);
+// Moves the waiters of `from` to the end of the lane's line.
+void queue_lane_adopt_waiters(struct queue_lane *lane, struct budget_line *from);
 // Whether a sender has so little outstanding that it may send all of it without waiting.
 bool queue_lane_lets_pass(struct queue_lane *lane, uint64_t outstanding_bytes);
 void queue_lanes_serve(struct queue_lanes *l);            // Wakes those that wait, while there is room.

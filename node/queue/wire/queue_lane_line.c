@@ -21,6 +21,15 @@ static bool is_full(struct queue_lane *lane)
     return !takes(lane, 0);
 }
 
+static void join(struct queue_lane *lane, struct budget_line *line, struct budget_waiter *w,
+                 budget_wake_fn *wake)
+{
+    if (list_is_empty(&lane->crowded)) {
+        list_add_tail(&lane->lanes->crowded, &lane->crowded);
+    }
+    budget_line_admits(line, false, w, wake);
+}
+
 bool queue_lane_admits(struct queue_lane *lane, bool has_room, struct budget_waiter *w, budget_wake_fn *wake)
 {
     if (budget_is_waiting(w)) {
@@ -36,10 +45,18 @@ bool queue_lane_admits(struct queue_lane *lane, bool has_room, struct budget_wai
     if (lane->served != w || line != lane->served_line) {
         budget_leave(w);  // It keeps its place only in the line that has woken it in vain.
     }
-    if (list_is_empty(&lane->crowded)) {
-        list_add_tail(&lane->lanes->crowded, &lane->crowded);
+    join(lane, line, w, wake);
+    return false;
+}
+
+void queue_lane_adopt_waiters(struct queue_lane *lane, struct budget_line *from)
+{
+    while (!budget_line_is_empty(from)) {
+        struct budget_waiter *w = list_entry(from->waiters.next, struct budget_waiter, link);
+        budget_wake_fn *wake = w->wake;
+        budget_leave(w);
+        join(lane, &lane->line, w, wake);
     }
-    return budget_line_admits(line, false, w, wake);
 }
 
 bool queue_lane_lets_pass(struct queue_lane *lane, uint64_t outstanding_bytes)

@@ -126,6 +126,66 @@ START_TEST(deliveries_and_publishes_share_a_full_link)
 }
 END_TEST
 
+enum { THIN_BYTES_PER_S = 500 * KB };
+
+static void thin_link(void)
+{
+    world_set_link(fixture.world, LEADER, FAR,
+                   (struct world_link){.bits_per_s = 8ull * THIN_BYTES_PER_S,
+                                       .delay_ns = DELAY_MS * SIM_MS,
+                                       .queue_ns = 50 * SIM_MS});
+}
+
+// The answer travels behind the session's deliveries, whose credit would fill this link for two seconds.
+START_TEST(a_commit_is_not_answered_behind_all_that_its_consumer_has_credit_for)
+{
+    static const uint8_t COMMIT_OK[] = {0, 0, 0, 4, 0, 90, 0, 21};
+    const size_t bytes = _i / 2 == 0 ? 5 * KB : 60 * KB;
+    begin("");
+    struct peer *p = fill(&WAYS[_i % 2], 0, bytes, 6 * MB / bytes).peer;
+    thin_link();
+    amqp_send_tx_select(&p->out, 1, &(struct amqp_tx_select){});
+    way_consume(&WAYS[_i % 2], p, "q0");
+    wait_ms(4000);
+    for (uint64_t tag = 1; tag <= 5; tag++) {
+        p->received.len = 0;
+        amqp_send_basic_ack(&p->out, 1, &(struct amqp_basic_ack){.delivery_tag = tag});
+        amqp_send_tx_commit(&p->out, 1, &(struct amqp_tx_commit){});
+        peer_flush(p);
+        wait_ms(750);
+        ck_assert(peer_has_received(p, span_of(COMMIT_OK, sizeof(COMMIT_OK))));
+        ck_assert_uint_gt(p->received.len, THIN_BYTES_PER_S * 2 / 3);
+    }
+    fixture_end();
+}
+END_TEST
+
+START_TEST(the_consumers_of_one_session_take_short_turns_at_a_thin_link)
+{
+    enum { ALL = 6, BYTES = 30 * KB };
+    begin("");
+    struct peer *p = fill(&WAYS[0], 0, BYTES, 300).peer;
+    thin_link();
+    amqp_send_basic_qos(&p->out, 1, &(struct amqp_basic_qos){.prefetch_count = 50});
+    for (int i = 0; i < ALL; i++) {
+        const struct name tag = name_of("tag", i);
+        amqp_send_basic_consume(
+            &p->out, 1,
+            &(struct amqp_basic_consume){.queue = span_str("q0"), .consumer_tag = span_str(tag.text)});
+    }
+    peer_flush(p);
+    wait_ms(6000);
+    for (int round = 0; round < 3; round++) {
+        p->received.len = 0;
+        wait_ms(1000);
+        for (int i = 0; i < ALL; i++) {
+            ck_assert(peer_has_received(p, span_str(name_of("tag", i).text)));
+        }
+    }
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("narrow_deliveries");
@@ -134,5 +194,7 @@ int main(void)
                         REMOTE_WAYS_COUNT);
     tcase_add_test(t, an_ordinary_delivery_crosses_the_link_without_asking_first);
     tcase_add_loop_test(t, deliveries_and_publishes_share_a_full_link, 0, 4);
+    tcase_add_loop_test(t, a_commit_is_not_answered_behind_all_that_its_consumer_has_credit_for, 0, 4);
+    tcase_add_test(t, the_consumers_of_one_session_take_short_turns_at_a_thin_link);
     return suite_run("narrow_deliveries", t);
 }

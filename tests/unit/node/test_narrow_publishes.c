@@ -81,6 +81,21 @@ START_TEST(the_floods_share_the_link_and_send_nothing_twice)
 }
 END_TEST
 
+// With a sixth of the link, a message takes 144 ms.
+START_TEST(a_confirm_does_not_wait_for_many_later_messages_to_cross_the_link)
+{
+    fill_link(4, "classic", 12 * KB);
+    floods_run(5000);
+    for (int i = 0; i < FLOODS; i++) {
+        floods[i].longest_wait_ms = 0;
+    }
+    floods_run(5000);
+    for (int i = 0; i < FLOODS; i++) {
+        ck_assert_uint_lt(floods[i].longest_wait_ms, 5 * 144);
+    }
+}
+END_TEST
+
 // No queue has much of it in flight, and it keeps at least half of the link.
 START_TEST(a_flood_over_a_hundred_queues_leaves_room_for_a_quiet_one)
 {
@@ -119,6 +134,7 @@ int main(void)
     tcase_add_loop_test(tests, a_new_publisher_to_a_quiet_queue_is_served_soon, 0, 6);
     tcase_add_loop_test(tests, a_new_consumer_is_not_told_that_there_is_no_majority, 0, 2);
     tcase_add_test(tests, the_floods_share_the_link_and_send_nothing_twice);
+    tcase_add_test(tests, a_confirm_does_not_wait_for_many_later_messages_to_cross_the_link);
     tcase_add_test(tests, a_flood_over_a_hundred_queues_leaves_room_for_a_quiet_one);
     return suite_run("narrow_publishes", tests);
 }
