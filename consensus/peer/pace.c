@@ -39,8 +39,9 @@ static size_t next_burst(const struct pace *p, uint64_t bytes, uint64_t elapsed_
     }
     if (unsent == 0) {
         // Either all of the socket's buffer is in flight, or this thread writes seldom and needs large
-        // writes.
-        measured = max_u64(measured, bytes / p->writes * 5 / 4);
+        // writes. What the kernel already held at the last measurement came from none of them.
+        const uint64_t written = bytes - min_u64(bytes, p->unsent);
+        measured = max_u64(measured, written / p->writes * 5 / 4);
     }
     const uint64_t periods = elapsed_ms / PERIOD_MS;
     return (p->burst + periods * measured) / (1 + periods);
@@ -60,6 +61,7 @@ void pace_measure_write(struct pace *p, int fd, uint64_t taken, bool is_leftover
     p->was_refused = false;
     p->burst = min_size(max_u64(burst, NET_BURST_MIN), NET_BURST_MAX);
     p->sent += bytes;
+    p->unsent = unsent;
     p->measured_ms = now_ms;
     if (p->unsent_max != p->burst) {
         const unsigned most = (unsigned)p->burst;

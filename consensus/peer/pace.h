@@ -8,8 +8,8 @@
 struct pace {
     size_t burst;
     size_t unsent_max;     // What the kernel was last told, or 0.
-    uint64_t measured_ms;  // When `sent` was noted.
-    uint64_t sent;
+    uint64_t measured_ms;  // When `sent` and `unsent` were noted.
+    uint64_t sent, unsent;
     uint32_t writes;   // Since then,
     bool was_refused;  // and whether one of them has left something in the output.
 };
