@@ -88,8 +88,8 @@ static bool misses(const struct lease_member *member, uint64_t node_id)
     return false;
 }
 
-// A proxy between two nodes can end like a process. If a majority has lost the member in that way, the member
-// has seen its connections close too, and has given up its lease.
+// Resets prove nothing, since the member may not have seen them. Only a proxy between two nodes can end like
+// a process. If a majority has lost the member in that way, it gives up its lease as soon as it notices.
 static bool has_ended(const struct metastore *m, uint32_t node_id)
 {
     return m->config.has_ended && is_majority(&m->leader, misses, node_id) &&

@@ -67,9 +67,24 @@ struct lane *link_lane(const struct link *l)
     return l->is_probe ? &l->peer->probe : peer_lane(l->peer, l->lane, l->worker);
 }
 
+// A peer takes the orderly close of an open link as evidence that this process has ended (path.c). So a node that
+// goes on resets such a link. For the acceptor, it is open as soon as the dialler's proof arrives.
+static void reset_at_close(const struct link *l)
+{
+    const bool has_sent_proof = l->is_dialled && l->greeting && l->greeting->state == HANDSHAKE_PROVEN;
+    if (l->state == LINK_OPEN || has_sent_proof) {
+        const struct linger at_once = {.l_onoff = 1, .l_linger = 0};
+        // This cannot fail on a TCP socket.
+        (void)setsockopt(l->transport.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof(at_once));
+    }
+}
+
 void link_close(struct link *l)
 {
     assert(l->state != LINK_CLOSED);
+    if (l->peer && !l->peer->is_removed) {  // A node that stops removes all its peers.
+        reset_at_close(l);
+    }
     list_leave(l);
     if (l->peer) {
         struct lane *lane = link_lane(l);
@@ -286,6 +301,7 @@ static void opened(struct link *l)
     uint64_t now = net_now(n);
     l->opened_at = now;
     p->path.closed_at = 0;  // The process has outlived that close.
+    p->path.has_closed_directly = false;
     struct liveness_out out = {.changes_len = 0};
     if (l->is_dialled) {
         assert(lane->out == l);
@@ -679,7 +695,7 @@ static void link_read(struct link *l)
             link_tls_report(l);
             link_lost(l);
             if (closer) {
-                path_closed_by_peer(closer);
+                path_closed_by_peer(closer, l->is_bridged);
             }
             return;
         }

@@ -170,10 +170,11 @@ bool path_takes_refusal(struct peer *p)
     return !r->is_refusal_held;
 }
 
-void path_closed_by_peer(struct peer *p)
+void path_closed_by_peer(struct peer *p, bool is_bridged)
 {
     const uint64_t now = net_now(p->net);
     p->path.closed_at = now;
+    p->path.has_closed_directly |= !is_bridged;
     if (p->path.is_refusal_held) {
         p->path.is_refusal_held = false;
         struct liveness_out out;
@@ -360,4 +361,5 @@ void path_describe(const struct peer *p, struct peer_info *out)
         out->has_stopped =
             p->liveness.verdict == NODE_DEAD && r->closed_at != 0 && r->closed_at + STEADY_NS >= r->alive_at;
     }
+    out->is_end_proven = out->has_stopped && p->liveness.verdict == NODE_DEAD && r->has_closed_directly;
 }

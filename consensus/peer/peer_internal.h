@@ -100,6 +100,7 @@ struct path {
     bool is_refusal_misleading;  // Direct dials were refused while the peer ran, so that is no sign of its death.
     bool is_refusal_held;     // A refusal has not been passed to the failure detector (path_takes_refusal).
     uint64_t closed_at;       // When the peer last closed an open link in good order. 0 if one has opened since.
+    bool has_closed_directly; // One such link had no bridge, which also closes links for reasons of its own.
     uint64_t steady_at;       // Since when its beats have come without a gap.
     uint64_t witnessed_at;    // Since when another node has been reaching it. 0 if none does.
     uint64_t alive_at;        // When it was last found alive.
@@ -262,7 +263,7 @@ void path_beat_arrives(struct peer *p, uint64_t now);  // Before the failure det
 void path_fill_beat(const struct peer *to, struct peer_beat *b);
 void path_direct_failed(struct peer *p, enum link_fault fault, uint64_t begun_at);
 bool path_takes_refusal(struct peer *p);  // Whether a refused dial may count towards the verdict "dead".
-void path_closed_by_peer(struct peer *p);  // In good order. It may make upcalls.
+void path_closed_by_peer(struct peer *p, bool is_bridged);  // In good order. It may make upcalls.
 void path_probe_succeeded(struct peer *p, uint64_t now);
 void path_control_opened(struct peer *p);  // The one that we dialled.
 void path_run(struct peer *p, uint64_t now);

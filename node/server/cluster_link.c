@@ -263,7 +263,7 @@ struct end_search {
 static void find_end(void *ctx, const struct peer_info *p)
 {
     struct end_search *search = ctx;
-    search->has_ended |= p->node_id == search->node_id && p->verdict == NODE_DEAD && p->has_stopped;
+    search->has_ended |= p->node_id == search->node_id && p->is_end_proven;
 }
 
 bool cluster_link_has_ended(void *ctx, uint32_t node_id)

@@ -235,7 +235,7 @@ START_TEST(a_node_that_is_cut_off_delays_changes_once)
 }
 END_TEST
 
-// After a reset, a node closes its other connections in good order and opens new ones.
+// After a reset, a node drops its other connections and opens new ones.
 START_TEST(a_close_before_a_reconnect_is_no_sign_that_a_node_has_ended)
 {
     struct world *w = fixture.world;
@@ -254,6 +254,42 @@ START_TEST(a_close_before_a_reconnect_is_no_sign_that_a_node_has_ended)
     ck_assert_int_eq(json_integer_value(json_object_get(answer, "exit")), 0);
     json_decref(answer);
     ck_assert_uint_ge(now_ms() - began, 2000);
+}
+END_TEST
+
+static void add_user_and_list_it_on_other(void)
+{
+    char name[24];
+    snprintf(name, sizeof(name), "%llu", (unsigned long long)now_ms());
+    json_decref(ask(leader, world_request("add_user", name, "secret", NULL)));
+    json_decref(ask(other, world_request("list_user_permissions", name, NULL)));
+}
+
+// Only a sender gets a reset. So when the cut ends, the node drops connections that its peers still hold.
+START_TEST(a_short_cut_by_resets_does_not_pass_for_the_end_of_a_process)
+{
+    struct world *w = fixture.world;
+    world_reject_at_cuts(w);
+    world_set_link(w, other, 0,
+                   (struct world_link){.bits_per_s = 1000000000, .delay_ns = (SIM_MS / 2) << _i});
+    for (uint64_t cut_ms = 20; cut_ms < 200; cut_ms += 12) {
+        wait_ms(18000);  // It holds a lease again.
+        ck_assert(world_inject(w, WORLD_CUT_OFF, other, 0, cut_ms * SIM_MS));
+        add_user_and_list_it_on_other();
+    }
+}
+END_TEST
+
+// The paused node notices nothing, so it keeps its lease.
+START_TEST(a_close_by_a_bridge_does_not_end_a_lease)
+{
+    world_reject_at_cuts(fixture.world);
+    world_break_link_for_good(fixture.world, leader, other);
+    wait_ms(10000 + 37 * (uint64_t)_i);
+    ck_assert_uint_eq(world_metadata_leader(fixture.world), leader);
+    ck_assert(world_inject(fixture.world, WORLD_PAUSE, other, 0, LONG_NS));
+    ck_assert(world_inject(fixture.world, WORLD_CUT_OFF, other, 0, LONG_NS));
+    ck_assert_uint_ge(bind_ms(), 1800);
 }
 END_TEST
 
@@ -486,6 +522,8 @@ int main(void)
     tcase_add_loop_test(tests, the_end_of_a_process_ends_its_lease, 0, 2);
     tcase_add_loop_test(tests, a_node_that_is_cut_off_delays_changes_once, 0, 2);
     tcase_add_test(tests, a_close_before_a_reconnect_is_no_sign_that_a_node_has_ended);
+    tcase_add_loop_test(tests, a_short_cut_by_resets_does_not_pass_for_the_end_of_a_process, 0, 5);
+    tcase_add_loop_test(tests, a_close_by_a_bridge_does_not_end_a_lease, 0, 3);
     tcase_add_loop_test(tests, a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_is_well,
                         0, 2);
     tcase_add_loop_test(tests, a_silent_leader_delays_a_change_by_an_election_and_a_lease, 0, 4);
