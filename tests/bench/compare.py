@@ -29,18 +29,19 @@ def shim_settings() -> dict[str, str]:
     return {"LD_PRELOAD": compiled("slow_sync", "-shared", "-fPIC"), "SLOW_SYNC_FILE": str(SLOW_FILE)}
 
 
-def new_cluster(conf: Path) -> Cluster:
+def new_cluster(conf: Path, build: Path = BUILD) -> Cluster:
     """Three nodes with default settings and those in `conf`, whose syncs are slow while SLOW_FILE exists."""
     wrap = "env " + " ".join(f"{key}={value}" for key, value in shim_settings().items())
-    settings = {"WARREN_CONF": str(conf), "WARREN_WRAP": wrap, "WARREN_PROTOCOLS": "mqtt stomp"}
+    settings = {"WARREN_CONF": str(conf), "WARREN_WRAP": wrap, "WARREN_PROTOCOLS": "mqtt stomp",
+                "WARREN_BUILD": str(build.absolute())}
     return Cluster(len(NODES), env=settings)
 
 
 @contextlib.contextmanager
-def local_warren(is_distant: bool = False) -> Iterator[Broker]:
+def local_warren(is_distant: bool = False, build: Path = BUILD) -> Iterator[Broker]:
     """Distant nodes reach each other only through late_relay.c."""
     conf = scratch("compare.conf")
-    cluster = new_cluster(conf)
+    cluster = new_cluster(conf, build)
     relayed = {node: cluster.sandbox.spare_port() for node in NODES if is_distant}
     conf.write_text("".join(f"warren.peer_address.{node}@localhost = 127.0.0.1:{port}\n"
                             for node, port in relayed.items()))
@@ -152,22 +153,34 @@ def medians(load: Load, meters: list[Meter], rounds: int) -> list[float]:
             for column in zip(*results, strict=True)]
 
 
-def print_comparison(loads: list[Load], meters: list[Meter], rounds: int, is_slow: bool) -> dict[str, float]:
-    """Returns the ratios by the loads' names."""
+def times_as_fast(load: Load, ours: float, theirs: float) -> float:
+    return ours / theirs if load.is_rate else theirs / ours
+
+
+def print_comparison(loads: list[Load], meters: list[Meter], other_build: Meter | None, rounds: int,
+                     is_slow: bool) -> dict[str, float]:
+    """Returns the ratios to RabbitMQ by the loads' names."""
     ratios = {}
+    figures = ["Warren", "RabbitMQ", "Ratio", "Bare broker"]
+    if other_build:
+        figures += ["The other build", "Ratio"]
     print(f"\n{'Slow' if is_slow else 'Fast'} disk\n")
-    print("| Load | Flags | Warren | RabbitMQ | Ratio | Bare broker |\n|---|---|--:|--:|--:|--:|")
+    print(f"| Load | Flags | {' | '.join(figures)} |\n|---|---|{'--:|' * len(figures)}")
     for load in loads:
-        ours, *theirs = medians(load, meters, rounds)
+        ours, *theirs = medians(load, [*meters, other_build] if other_build else meters, rounds)
+        other = theirs.pop() if other_build else None
         flags = load.flags or load.pattern
         cells = [load.name, f"`{flags}`" if flags else "", cell(load, ours), "", ""]
         if theirs:
             cells[3] = cell(load, theirs[0])
         if theirs and not math.isnan(ours + theirs[0]):
-            ratios[load.name] = ours / theirs[0] if load.is_rate else theirs[0] / ours
+            ratios[load.name] = times_as_fast(load, ours, theirs[0])
             cells[4] = f"{ratios[load.name]:.1f}"
-        limit = machine_limit(load, is_slow, meters[0].seconds)
-        print(f"| {' | '.join(cells)} | {cell(load, limit)} |", flush=True)
+        cells.append(cell(load, machine_limit(load, is_slow, meters[0].seconds)))
+        if other is not None:
+            ratio = times_as_fast(load, ours, other)
+            cells += [cell(load, other), "" if math.isnan(ratio) else f"{ratio:.2f}"]
+        print(f"| {' | '.join(cells)} |", flush=True)
     print_smallest_lead(ratios)
     print_bytes_written(meters)
     return ratios
@@ -268,6 +281,8 @@ def parse_arguments() -> argparse.Namespace:
                         help="the SLOW_SYNC_FILE of RabbitMQ's nodes")
     parser.add_argument("--warren", nargs="+", metavar="URI",
                         help="a running cluster, instead of a new one; only for the part 'fast'")
+    parser.add_argument("--other", type=Path, metavar="DIR",
+                        help="also run the Warren that is built there, in the parts 'fast' and 'slow'")
     parser.add_argument("--parts", nargs="+", choices=PARTS, help="default: all that the other options allow")
     parser.add_argument("--only", type=choose_loads,
                         help="loads, or words in their names, with commas between")
@@ -277,6 +292,8 @@ def parse_arguments() -> argparse.Namespace:
     args = parser.parse_args()
     if args.rounds < 1 or args.seconds < 1:
         parser.error("--rounds and --seconds must be at least 1")
+    if args.other and not (args.other / "warren").exists():
+        parser.error(f"there is no program {args.other / 'warren'}")
     given = [Broker(*uris) for uris in (args.warren, args.rabbitmq) if uris]
     if not all(broker.amqp and broker.stream for broker in given):
         parser.error("--warren and --rabbitmq need at least the URIs for amqp and rabbitmq-stream")
@@ -289,6 +306,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--warren allows only the part 'fast'")
     if args.rabbitmq and "slow" in args.parts and not args.rabbitmq_slow_file:
         parser.error("the part 'slow' needs --rabbitmq-slow-file; or choose other --parts")
+    if args.other and not {"fast", "slow"} & set(args.parts):
+        parser.error("--other needs the part 'fast' or 'slow'")
     if args.chart and not (args.rabbitmq and "fast" in args.parts):
         parser.error("--chart needs --rabbitmq and the part 'fast'")
     return args
@@ -298,9 +317,12 @@ def compare(args: argparse.Namespace) -> None:
     with contextlib.ExitStack() as stack:
         ours = Broker(*args.warren) if args.warren else stack.enter_context(local_warren())
         brokers = [ours, Broker(*args.rabbitmq)] if args.rabbitmq else [ours]
+        if args.other:
+            brokers.append(stack.enter_context(local_warren(build=args.other)))
         meters = [stack.enter_context(contextlib.closing(Meter(broker, args.seconds))) for broker in brokers]
         for meter in meters:
             meter.measure(LOADS[0])  # A broker's first run pays for new files, and is about half as fast.
+        other_build = meters.pop() if args.other else None
         tls_loads = [load for load in args.only if load.with_tls and not args.warren]
         slow_loads = [load for load in args.only if load.on_slow_disk]
         if "slow" in args.parts and slow_loads:
@@ -308,10 +330,10 @@ def compare(args: argparse.Namespace) -> None:
             with slow_syncs(files):
                 for meter, file in zip(meters, files, strict=True):
                     require_slow_syncs(meter, file)
-                print_comparison(slow_loads, meters, args.rounds, True)
+                print_comparison(slow_loads, meters, other_build, args.rounds, True)
                 print_tls(tls_loads, meters[0], args.rounds)
         if "fast" in args.parts:
-            ratios = print_comparison(args.only, meters, args.rounds, False)
+            ratios = print_comparison(args.only, meters, other_build, args.rounds, False)
             print_tls(tls_loads, meters[0], args.rounds)
             if args.chart:
                 args.chart.write_text(chart(ratios))

@@ -14,7 +14,7 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -247,11 +247,14 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--disk", choices=["plain", "loop", "cloud"], default="plain",
                         help="the machine's (default), a loop device for each node, or that with limits")
     parser.add_argument("--rabbitmq", metavar="VERSION", help="also run this RabbitMQ, such as 4.3")
+    parser.add_argument("--other", type=Path, metavar="DIR", help="also run the Warren that is built there")
     parser.add_argument("--no-warren", action="store_true", help="run only RabbitMQ")
     parser.add_argument("--until", choices=["catch-up", "drain", "rest"], default="rest", help="last step")
     args = parser.parse_args()
     if args.no_warren and not args.rabbitmq:
         parser.error("--no-warren needs --rabbitmq")
+    if args.other and not (args.other / "warren").exists():
+        parser.error(f"there is no program {args.other / 'warren'}")
     if any(args.messages // queues * percent < 100 for queues, percent in args.cases):
         parser.error("with so few messages, a node would miss none of a queue")
     return args
@@ -265,17 +268,22 @@ def main() -> int:
     args = parse_arguments()
     signal.signal(signal.SIGALRM, give_up)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    brokers = ([] if args.no_warren else ["Warren"]) + (["RabbitMQ"] if args.rabbitmq else [])
+    brokers: dict[str, Callable[[], Nodes]] = {}
+    if not args.no_warren:
+        brokers["Warren"] = WarrenNodes
+    if args.other:
+        brokers["The other build"] = lambda: WarrenNodes(args.other.absolute())
+    if args.rabbitmq:
+        brokers["RabbitMQ"] = lambda: RabbitNodes(args.rabbitmq)
     columns: dict[str, dict[str, str]] = {}
     has_failed = False
     for queues, percent in args.cases:
-        for broker in brokers:
+        for broker, make_nodes in brokers.items():
             title = f"{broker}, {queues} {'queue' if queues == 1 else 'queues'}, {percent} % missed"
             print(title, file=sys.stderr, flush=True)
             columns[title] = {}
             try:
-                nodes = WarrenNodes() if broker == "Warren" else RabbitNodes(args.rabbitmq)
-                play(Outage(nodes, queues, columns[title]), percent, args)
+                play(Outage(make_nodes(), queues, columns[title]), percent, args)
             except Exception:  # The other columns are still worth having.
                 traceback.print_exc()
                 has_failed = True
