@@ -3,6 +3,7 @@
 // metadata store that takes one write at a time when it is told to, nodes that are up or not, a clock that is
 // moved by hand.
 #pragma once
+#include "consensus/host/host_copy_progress.h"
 #include "node/broker/internal.h"
 #include "consensus/host/host_slow.h"
 #include "metastore/visible.h"
@@ -278,6 +279,10 @@ enum rc group_change_members(struct group *g, const struct member_change *m)
         memmove(&c->members[at], &c->members[at + 1], (c->count - at) * sizeof(c->members[0]));
     }
     return RC_OK;
+}
+enum copy_progress group_copy_progress(const struct group *g, uint32_t node, struct copy_mark *mark)
+{
+    return COPY_IDLE;
 }
 enum rc group_transfer(struct group *g, uint32_t node_id)
 {
