@@ -20,6 +20,7 @@
 #include "node/base/host_trouble.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/base/retry.h"
 #include "node/base/steps.h"
 #include <dirent.h>
@@ -364,16 +365,11 @@ static enum rc allocate_small(int fd, uint64_t bytes, bool must_stay_empty)
     return is_full ? RC_NO_SPACE : RC_OK;
 }
 
-static uint64_t least(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static uint64_t room_needed(struct kv_lmdb *k, const struct lmdb_txn *t)
 {
     MDB_stat s;
     const uint64_t page = mdb_env_stat(k->env, &s) == 0 ? s.ms_psize : 4096;
-    const uint64_t copied = least(t->changes, t->leaves) + least(t->changes * DEPTH, t->branches);
+    const uint64_t copied = min_u64(t->changes, t->leaves) + min_u64(t->changes * DEPTH, t->branches);
     return COMMIT_BYTES + COMMIT_FACTOR * t->put_bytes + page * copied;
 }
 
@@ -793,5 +789,9 @@ enum rc kv_lmdb_open(const char *dir, uint64_t map_bytes, struct kv **out)
         rc = generation_allocate(dir, generation, true);  // It may be a sparse copy.
     } while (rc == RC_NO_SPACE && ask_for_room(LOCK_BYTES));
     TRY(rc);
-    return generation_open(dir, generation, map_bytes, false, out);
+    TRY(generation_open(dir, generation, map_bytes, false, out));
+    if ((*out)->has_damaged_structure) {
+        generations_each(dir, generation_remove, generation);  // Interrupted copies would take the next one's room.
+    }
+    return RC_OK;
 }

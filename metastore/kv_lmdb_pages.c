@@ -316,7 +316,7 @@ static bool check_file(struct file_check *f, size_t file_bytes)
     f->pages = meta->last_page + 1;
     f->claimed = mem_zalloc(f->pages / 8 + 1);
     bool is_intact = check_tree(f, &meta->free_pages, FREE_PAGES);
-    f->is_root_free = is_claimed(f, meta->tables.root);
+    f->is_root_free = is_intact && is_claimed(f, meta->tables.root);
     is_intact = is_intact && check_tree(f, &meta->tables, TABLES);
     free(f->claimed);
     return is_intact && META_PAGES + f->claimed_count == f->pages;

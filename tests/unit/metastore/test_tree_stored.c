@@ -147,6 +147,50 @@ START_TEST(a_store_that_opens_with_a_flipped_bit_keeps_all_later_changes)
 }
 END_TEST
 
+// Returns a store whose tree of free pages begins at the root of its tables.
+static char *store_with_wrong_free_root(void)
+{
+    enum { FREE_ROOT_AT = 80, TABLES_ROOT_AT = 128 };
+    struct rng rng;
+    rng_seed(&rng, 1);
+    char *dir = temp_dir();
+    struct bench b;
+    bench_open(&b, back_create(BACK_LMDB, dir));
+    change(&b, &rng, NAMES, 20);
+    bench_close(&b);
+    const int fd = open_below(dir, "gen-1/data.mdb", O_RDWR);
+    size_t root;  // The second transaction has written the first meta page.
+    ck_assert_int_eq(pread(fd, &root, sizeof(root), TABLES_ROOT_AT), sizeof(root));
+    ck_assert_int_eq(pwrite(fd, &root, sizeof(root), FREE_ROOT_AT), sizeof(root));
+    close(fd);
+    return dir;
+}
+
+START_TEST(a_wrong_root_of_the_free_pages_loses_no_rows)
+{
+    char *dir = store_with_wrong_free_root();
+    struct bench b;
+    ck_assert_int_eq(open_bench(&b, dir), RC_OK);
+    ck_assert_uint_eq(b.index, 20);
+    ck_assert(was_copied(dir));
+    bench_close(&b);
+    temp_remove(dir);
+}
+END_TEST
+
+START_TEST(an_interrupted_copy_gives_its_room_to_the_next)
+{
+    char *dir = store_with_wrong_free_root();
+    struct kv *kv;
+    ck_assert_int_eq(kv_lmdb_create(dir, MAP_BYTES, &kv), RC_OK);
+    kv_close(kv);
+    ck_assert_int_eq(kv_lmdb_open(dir, MAP_BYTES, &kv), RC_OK);
+    ck_assert_int_eq(open_below(dir, "gen-2", O_RDONLY), -1);
+    kv_close(kv);
+    temp_remove(dir);
+}
+END_TEST
+
 // A reader keeps pages from being used again, which makes the lists of free pages many and long.
 START_TEST(an_intact_store_is_never_copied)
 {
@@ -178,6 +222,8 @@ int main(void)
     tcase_set_timeout(t, 120);
     // Seed 10 turns the root into an earlier one.
     tcase_add_loop_test(t, a_store_that_opens_with_a_flipped_bit_keeps_all_later_changes, 8, 12);
+    tcase_add_test(t, a_wrong_root_of_the_free_pages_loses_no_rows);
+    tcase_add_test(t, an_interrupted_copy_gives_its_room_to_the_next);
     tcase_add_loop_test(t, an_intact_store_is_never_copied, 0, 2);
     return suite_run("tree_stored", t);
 }
