@@ -19,12 +19,20 @@ NODES = ("n1", "n2", "n3")
 REPLY_TO = "amq.rabbitmq.reply-to"
 
 
+def declare(cluster, home, name, arguments):
+    """A node of a release before 0.5.0 (level 6) drops messages for a queue that it does not know yet."""
+    cluster.declare(home, name, arguments)
+    if level(cluster, home) < 6:
+        wait_until(lambda: all({"name": name} in cluster.json(node, "list_queues", "name") for node in NODES),
+                   f"all nodes to know {name}")
+
+
 class Load:
     """A publisher and a consumer of one queue. The queue's leader, or its only node, is `home`."""
 
     def __init__(self, cluster, name, kind, home, clients):
         self.cluster, self.name, self.kind = cluster, name, kind
-        cluster.declare(home, name, {"x-queue-type": kind})
+        declare(cluster, home, name, {"x-queue-type": kind})
         self.consumer = Consumer(cluster, clients[0], name)
         self.publisher = Publisher(cluster, clients[1], name, rate=100, size=1000)
         for session in (self.consumer, self.publisher):
@@ -120,7 +128,7 @@ def check_large_messages(cluster, name, kind, home):
     arguments = {"x-queue-type": kind}
     if kind == "stream":
         arguments["x-initial-cluster-size"] = 2  # So that one node reads from another.
-    cluster.declare(home, name, arguments)
+    declare(cluster, home, name, arguments)
     stored = []
     for publishing, consuming in zip(NODES, NODES[1:] + NODES[:1]):
         sent = [body_of(publishing, 1_300_000), publishing.encode()]
@@ -128,7 +136,7 @@ def check_large_messages(cluster, name, kind, home):
             channel = connection.channel()
             channel.confirm_delivery()
             for body in sent:
-                channel.basic_publish("", name, body)
+                channel.basic_publish("", name, body, mandatory=True)
         stored = stored + sent if kind == "stream" else sent
         is_same = read_until(cluster, consuming, name, kind, stored, 60)[-len(stored):] == stored
         assert is_same, f"{name} from {publishing} to {consuming}"
