@@ -12,7 +12,7 @@
 // If it meets a shortage all the same, as it may where a file system copies on write, its changes are made again.
 // LMDB has no checksums: rows carry their own (tree_rows.c), and kv_lmdb_guard
 // turns what a damaged file does to the library (faults, failed checks) into RC_CORRUPT while the start-up
-// check reads everything once. This is a driver: it is the one file of metastore/ that calls the file system.
+// check reads everything once. This is a driver: in metastore/, only it and kv_lmdb_pages.c call the file system.
 #include "metastore/kv.h"
 #include "metastore/kv_lmdb_pages.h"
 #include "metastore/kv_lmdb_redo.h"
