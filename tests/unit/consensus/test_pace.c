@@ -4,14 +4,35 @@
 #include "consensus/host/net.h"
 #include "consensus/peer/pace.h"
 #include "tests/unit/suite.h"
+#include <linux/sockios.h>
 #include <netinet/in.h>
+#include <stdarg.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 static int writer, reader;
 static struct pace pace;
 static uint64_t taken, received;
 static char bytes[64 << 10];
+
+// qemu-user does not know SIOCOUTQNSD. Over loopback, the unsent bytes are those that the reader lacks.
+int ioctl(int fd, unsigned long request, ...)
+{
+    va_list arguments;
+    va_start(arguments, request);
+    int *answer = va_arg(arguments, int *);
+    va_end(arguments);
+    const int result = (int)syscall(SYS_ioctl, fd, request, answer);
+    if (result == 0 || request != SIOCOUTQNSD || fd != writer) {
+        return result;
+    }
+    int unread = 0;
+    ck_assert_int_eq(syscall(SYS_ioctl, reader, FIONREAD, &unread), 0);
+    *answer = (int)(taken - received) - unread;
+    return 0;
+}
 
 static void set_up(void)
 {
