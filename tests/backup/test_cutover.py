@@ -750,6 +750,7 @@ def test_killing_the_command_at_each_step_loses_nothing(s, way, ending):
 @pytest.mark.alone
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("side", ["warren", "other"])
+@pytest.mark.unsampled
 def test_killing_a_node_at_each_step_loses_nothing(other, warren, side):
     """Four vhosts share each kill, since a restart is slow. In each direction, one command talks to the
     node that is killed and one to another."""

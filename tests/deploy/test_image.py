@@ -13,7 +13,7 @@ from base_image import base_tar
 from commands import run
 from waiting import wait_until
 
-pytestmark = [pytest.mark.alone, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.alone, pytest.mark.unsampled, pytest.mark.timeout(3600)]
 BUILDAH = ["buildah", "--storage-driver", "vfs"]
 
 

@@ -12,7 +12,7 @@ from lone_node import Node
 from sandbox import plain_folder
 from warren import QUORUM, build, top
 
-pytestmark = [pytest.mark.alone, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.alone, pytest.mark.unsampled, pytest.mark.timeout(7200)]
 JOBS = f"-j{os.cpu_count()}"
 ARM64 = Path(plain_folder("arm64"))
 SYSROOT = ARM64 / "sysroot"

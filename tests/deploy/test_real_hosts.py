@@ -21,7 +21,7 @@ from netns import inside
 from waiting import wait_until
 from warren import QUORUM, Consumer, Publisher, build, check_deliveries, top
 
-pytestmark = [pytest.mark.alone, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.alone, pytest.mark.unsampled, pytest.mark.timeout(3600)]
 HOSTS = ("host1", "host2", "host3")
 PATH = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 

@@ -178,6 +178,7 @@ def test_a_sample_of_operations(library):
 @pytest.mark.alone
 @pytest.mark.parametrize("lasts_ms", DURATIONS_MS)
 @pytest.mark.parametrize("error", KINDS)
+@pytest.mark.unsampled
 def test_every_operation(library, error, lasts_ms):
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(NODES_AT_ONCE) as pool:
         subjects = [stack.enter_context(subject(library)) for _ in range(NODES_AT_ONCE)]

@@ -26,6 +26,7 @@ HISTORIES = ["3.13.7", "3.10.8", "3.8.19", "4.1.3", "4.2.5", DEBIAN, "3.12.13+3.
 
 
 @pytest.mark.parametrize("history", HISTORIES)
+@pytest.mark.unsampled
 def test_warren_serves_what_rabbitmq_serves_from_a_copy(box, tmp_path, history):
     seed, versions = SEED + HISTORIES.index(history), history.split("+")
     print(f"IMPORT_SEED={SEED}")

@@ -27,6 +27,9 @@ class TimeLimit:
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, config, items):
+        too_long = [item for item in items if item.get_closest_marker("unsampled")]
+        config.hook.pytest_deselected(items=too_long)
+        items[:] = [item for item in items if item not in too_long]
         items.sort(key=lambda item: rank(item.nodeid.partition("::")[0], config.option.sample_key))
 
     @pytest.hookimpl(tryfirst=True)

@@ -447,6 +447,7 @@ def test_no_change_of_nodes_stalls_a_worker(tmp_path):
 
 @pytest.mark.alone
 @pytest.mark.timeout(3600)
+@pytest.mark.unsampled
 def test_no_change_of_nodes_stalls_a_worker_with_50000_queues(tmp_path):
     with Cluster(3, "warren.workers = 1\n") as cluster:
         assert_no_stalls(cluster, tmp_path, 50000, 200000, NodeTour)
@@ -455,6 +456,7 @@ def test_no_change_of_nodes_stalls_a_worker_with_50000_queues(tmp_path):
 @pytest.mark.alone
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.unsampled
 def test_no_operation_stalls_a_worker_with_50000_queues(tmp_path, nodes):
     with Cluster(nodes, "warren.workers = 1\n") as cluster:
         assert_no_stalls(cluster, tmp_path, 50000, 200000)

@@ -13,7 +13,7 @@ from turns import TURN_MAX_MS, TURN_MAX_STEPS, now_ms, peak, read_turns
 from waiting import wait_until
 from warren import IS_BENCH, Cluster, log_phrase
 
-pytestmark = [pytest.mark.alone, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.alone, pytest.mark.unsampled, pytest.mark.timeout(7200)]
 SCALE = float(os.environ.get("FLEET_SCALE", "1"))
 SESSIONS, CONNECTED, RETAINED = (int(count * SCALE) for count in (100_000, 15_000, 200_000))
 WATERMARK_MB = 8000 if IS_SANITIZED else 600

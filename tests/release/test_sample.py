@@ -42,6 +42,18 @@ def test_a_time_limit_leaves_the_beginning_of_a_file_that_the_key_chooses(tmp_pa
     assert samples == {(("a", "first"),), (("b", "first"),)}
 
 
+def test_only_a_time_limit_leaves_out_an_unsampled_test(tmp_path):
+    (tmp_path / "test_one.py").write_text(
+        "import pytest\n@pytest.mark.unsampled\ndef test_first(): pass\ndef test_second(): pass\n")
+
+    def passed(*options):
+        output = run(*PYTEST, "-rp", "--rootdir", tmp_path, tmp_path, *options, env=PLUGINS)
+        return re.findall(r"^PASSED .*::test_(.*)", output, re.M)
+
+    assert passed() == ["first", "second"]
+    assert passed("--seconds=0") == ["second"]
+
+
 def test_a_failure_on_a_disturbed_node_says_how_to_repeat_it(tmp_path):
     (tmp_path / "test_one.py").write_text("""
 from warren import Cluster

@@ -23,7 +23,7 @@ from warren import Cluster, top
 pytestmark = pytest.mark.long
 STREAM = "chaos"
 BATCH, WINDOW = 10, 200
-TEN_MINUTES = pytest.param(600, marks=[pytest.mark.alone, pytest.mark.timeout(1200)])
+TEN_MINUTES = pytest.param(600, marks=[pytest.mark.alone, pytest.mark.unsampled, pytest.mark.timeout(1200)])
 
 
 def body(number):
