@@ -54,7 +54,7 @@ static size_t fixed_width(uint8_t format)
 
 // ---- reading ----
 
-static uint32_t read_size(struct reader *r, uint8_t format)
+static inline uint32_t read_size(struct reader *r, uint8_t format)
 {
     return format & FORMAT_WIDE ? reader_u32be(r) : reader_u8(r);
 }
@@ -107,11 +107,11 @@ static bool read_content(struct reader *r, uint8_t format, struct amqp10_value *
     return !r->is_bad;
 }
 
-// Reads a constructor and returns its format code.
-static uint8_t read_constructor(struct reader *r, bool *is_described)
+// Returns the format code that follows. Few values have a descriptor, and if this were inlined, all would pay
+// for the stack protector's check.
+__attribute__((noinline)) static uint8_t skip_descriptors(struct reader *r)
 {
-    uint8_t format = reader_u8(r);
-    *is_described = format == FORMAT_DESCRIBED;
+    uint8_t format = FORMAT_DESCRIBED;
     struct amqp10_value descriptor;
     while (format == FORMAT_DESCRIBED && read_content(r, reader_u8(r), &descriptor)) {
         format = reader_u8(r);
@@ -121,11 +121,12 @@ static uint8_t read_constructor(struct reader *r, bool *is_described)
 
 bool amqp10_read(struct reader *r, struct amqp10_value *out)
 {
-    bool is_described;
-    const bool is_read = read_content(r, read_constructor(r, &is_described), out);
-    if (is_described) {
-        out->type = AMQP10_OTHER;
+    const uint8_t format = reader_u8(r);
+    if (format != FORMAT_DESCRIBED) {
+        return read_content(r, format, out);
     }
+    const bool is_read = read_content(r, skip_descriptors(r), out);
+    out->type = AMQP10_OTHER;
     return is_read;
 }
 
@@ -143,8 +144,8 @@ struct amqp10_items amqp10_items_of(const struct amqp10_value *compound)
         items.left = compound->count;
     }
     if (compound->type == AMQP10_ARRAY && items.left > 0) {
-        bool is_described;
-        items.format = read_constructor(&items.r, &is_described);
+        const uint8_t format = reader_u8(&items.r);
+        items.format = format == FORMAT_DESCRIBED ? skip_descriptors(&items.r) : format;
     }
     return items;
 }
