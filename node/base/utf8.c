@@ -1,9 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/base/utf8.h"
 
-bool utf8_is_valid(struct span text)
+// Returns how many bytes at the start are ASCII, rounded down to a multiple of eight.
+static size_t skip_ascii_words(struct span text)
 {
     size_t i = 0;
+    for (uint64_t word; i + sizeof(word) <= text.len; i += sizeof(word)) {
+        memcpy(&word, text.ptr + i, sizeof(word));
+        if (word & 0x8080808080808080u) {
+            break;
+        }
+    }
+    return i;
+}
+
+bool utf8_is_valid(struct span text)
+{
+    size_t i = skip_ascii_words(text);
     while (i < text.len) {
         uint8_t c = text.ptr[i];
         if (c < 0x80) {

@@ -209,6 +209,21 @@ START_TEST(utf8_follows_rfc_3629)
 }
 END_TEST
 
+START_TEST(utf8_is_checked_at_every_place_of_a_long_text)
+{
+    uint8_t text[27];
+    for (size_t at = 0; at + 1 < sizeof(text); at++) {
+        memset(text, 'a', sizeof(text));
+        text[at] = 0xC3;
+        ck_assert(utf8_is_valid(span_of(text, at)));
+        ck_assert(!utf8_is_valid(span_of(text, sizeof(text))));
+        text[at + 1] = 0xA9;
+        ck_assert(utf8_is_valid(span_of(text, sizeof(text))));
+        ck_assert(!utf8_is_valid(span_of(text, at + 1)));
+    }
+}
+END_TEST
+
 START_TEST(methods_know_who_may_send_them)
 {
     ck_assert(amqp_method_is_from_client(AMQP_BASIC_PUBLISH_ID));
@@ -301,6 +316,7 @@ int main(void)
     tcase_add_test(t, flipped_bits_in_any_method_do_no_harm);
     tcase_add_test(t, short_strings_must_be_utf8);
     tcase_add_test(t, utf8_follows_rfc_3629);
+    tcase_add_test(t, utf8_is_checked_at_every_place_of_a_long_text);
     tcase_add_test(t, methods_know_who_may_send_them);
     tcase_add_test(t, frames_ask_for_what_is_missing);
     tcase_add_test(t, a_frame_above_the_limit_is_refused_from_its_head);
