@@ -68,11 +68,13 @@ struct lane *link_lane(const struct link *l)
 }
 
 // A peer takes the orderly close of an open link as evidence that this process has ended (path.c). So a node that
-// goes on resets such a link. For the acceptor, it is open as soon as the dialler's proof arrives.
+// goes on resets such a link. For the acceptor, it is open as soon as the dialler's proof arrives, whatever the dialler
+// makes of the answer. A refusal or a TLS alert has to arrive, so it is followed by an orderly close. Nobody draws
+// conclusions from the end of a probe or a lent link.
 static void reset_at_close(const struct link *l)
 {
-    const bool has_sent_proof = l->is_dialled && l->greeting && l->greeting->state == HANDSHAKE_PROVEN;
-    if (l->state == LINK_OPEN || has_sent_proof) {
+    const bool may_be_open_for_peer = l->state == LINK_OPEN || (l->is_dialled && l->greeting);
+    if (may_be_open_for_peer && l->transport.fd >= 0) {
         const struct linger at_once = {.l_onoff = 1, .l_linger = 0};
         // This cannot fail on a TCP socket.
         (void)setsockopt(l->transport.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof(at_once));
@@ -82,7 +84,7 @@ static void reset_at_close(const struct link *l)
 void link_close(struct link *l)
 {
     assert(l->state != LINK_CLOSED);
-    if (l->peer && !l->peer->is_removed) {  // A node that stops removes all its peers.
+    if (!l->net->is_closing) {
         reset_at_close(l);
     }
     list_leave(l);

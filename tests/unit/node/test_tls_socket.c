@@ -183,6 +183,21 @@ START_TEST(the_end_follows_the_last_bytes)
 }
 END_TEST
 
+// Nodes take an orderly end for the end of the peer's process.
+START_TEST(a_reset_is_no_orderly_end)
+{
+    connect_pair(TLS1_3_VERSION, 200000);
+    ck_assert_int_eq(send(reader.fd, "x", 1, 0), 1);  // A close with unread input resets the connection.
+    close(writer.fd);
+    writer.fd = -1;
+    size_t got = 0;
+    const int error = tls_socket_read(&reader, copy, TEXT_BYTES, &got);
+    const int sys_error = errno;
+    ck_assert_int_eq(error, SSL_ERROR_SYSCALL);
+    ck_assert_int_eq(sys_error, ECONNRESET);
+}
+END_TEST
+
 START_TEST(a_forged_record_is_refused)
 {
     connect_pair(TLS1_3_VERSION, 200000);
@@ -217,6 +232,7 @@ int main(void)
     tcase_add_test(t, a_peer_that_does_not_read_makes_the_writer_keep_one_batch_at_most);
     tcase_add_test(t, a_reader_that_takes_little_keeps_little);
     tcase_add_loop_test(t, the_end_follows_the_last_bytes, 0, 2);
+    tcase_add_test(t, a_reset_is_no_orderly_end);
     tcase_add_test(t, a_forged_record_is_refused);
     tcase_add_test(t, a_write_to_a_closed_socket_says_why_it_fails);
     return suite_run("tls_socket", t);
