@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The kv seam: ordered tables of byte keys under transactions, one writer, any number of frozen readers.
-// Back ends: kv_lmdb.c (LMDB; the only file here that touches the file system) and kv_mem.c (tests,
+// Back ends: kv_lmdb.c (LMDB; the only one that touches the file system) and kv_mem.c (tests,
 // simulator). Both pass the same conformance tests (tests/unit/metastore/test_kv.c).
 //
 // Threads: the write transaction belongs to one thread from begin to commit. A read transaction is begun
@@ -44,6 +44,9 @@ struct kv_ops {
 struct kv {
     const struct kv_ops *ops;
     bool has_damaged_structure;  // kv_lmdb_open sets this. The rows may be read, but writing could destroy them.
+    // The creator may set this, and kv_publish clears it. Until then a commit returns a temporary error instead of
+    // waiting, and kv_close removes the files.
+    bool is_tentative;
 };
 
 static inline MUST_USE enum rc kv_begin(struct kv *kv, bool is_write, struct kv_txn **out)
@@ -100,8 +103,9 @@ struct kv *kv_mem_create(void);
 
 // The published generation below `dir` (absolute; made if absent). RC_NO_FILE: none was ever published (or
 // its name was lost). RC_CORRUPT: there was one, but it is damaged. Other errors are those of host_error.h.
+// It removes all other generations, so none may be open.
 MUST_USE enum rc kv_lmdb_open(const char *dir, uint64_t map_bytes, struct kv **out);
-// A new empty generation beside the published one, not published yet. kv_publish removes the others' files
+// A new empty generation beside the published one, not published yet. kv_publish removes the older ones' files
 // (also while they are open: their readers go on). Of both: a temporary error leaves all as it was, and the same may be tried
 // again (kv_lmdb_pause).
 MUST_USE enum rc kv_lmdb_create(const char *dir, uint64_t map_bytes, struct kv **out);

@@ -12,8 +12,9 @@
 // If it meets a shortage all the same, as it may where a file system copies on write, its changes are made again.
 // LMDB has no checksums: rows carry their own (tree_rows.c), and kv_lmdb_guard
 // turns what a damaged file does to the library (faults, failed checks) into RC_CORRUPT while the start-up
-// check reads everything once. This is a driver: in metastore/, only it and kv_lmdb_pages.c call the file system.
+// check reads everything once. This is a driver: in metastore/, only the kv_lmdb files call the file system.
 #include "metastore/kv.h"
+#include "metastore/kv_lmdb_folders.h"
 #include "metastore/kv_lmdb_pages.h"
 #include "metastore/kv_lmdb_redo.h"
 #include "node/base/file_space.h"
@@ -23,7 +24,6 @@
 #include "node/base/minmax.h"
 #include "node/base/retry.h"
 #include "node/base/steps.h"
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -350,7 +350,7 @@ bool kv_lmdb_pause(bool is_first)
 static bool room_wait(struct kv_lmdb *k, uint64_t need)
 {
     for (bool is_first = true; !has_room(k, need); is_first = false) {
-        if (!kv_lmdb_pause(is_first)) {
+        if (k->kv.is_tentative || !kv_lmdb_pause(is_first)) {
             return false;
         }
     }
@@ -379,7 +379,10 @@ static bool prepare_next_commit(struct kv_lmdb *k, const struct lmdb_txn *t, int
     if (error == MDB_MAP_FULL) {
         return kv_lmdb_grow_or_pause(k->env, atomic_load(&k->shared_readers));
     }
-    return (means_full(error) && ask_for_room(room_needed(k, t))) || kv_lmdb_pause(is_first);
+    if (means_full(error) && ask_for_room(room_needed(k, t))) {
+        return true;
+    }
+    return !k->kv.is_tentative && kv_lmdb_pause(is_first);
 }
 
 static enum rc commit_or_redo(struct kv_lmdb *k, struct lmdb_txn *t)
@@ -388,7 +391,7 @@ static enum rc commit_or_redo(struct kv_lmdb *k, struct lmdb_txn *t)
     for (bool is_first = true; e == MDB_MAP_FULL || (e > 0 && host_error_is_temporary(rc_of(e))); is_first = false) {
         if (!prepare_next_commit(k, t, e, is_first)) {
             k->is_incomplete = true;
-            return RC_OK;
+            return k->kv.is_tentative ? rc_of(e) : RC_OK;
         }
         e = kv_lmdb_redo(k->env, k->dbi, buf_span(&t->redo), &t->mdb);
         e = e == MDB_SUCCESS ? commit_txn(t->mdb) : e;
@@ -409,6 +412,7 @@ static enum rc lmdb_commit(struct kv_txn *txn)
     } else {
         k->is_incomplete = true;
         mdb_txn_abort(t->mdb);
+        rc = k->kv.is_tentative ? RC_NO_SPACE : RC_OK;
     }
     buf_deinit(&t->redo);
     free(t);
@@ -442,14 +446,6 @@ static uint64_t lmdb_size(struct kv_txn *txn)
         }
     }
     return bytes;
-}
-
-static void lmdb_close(struct kv *kv)
-{
-    struct kv_lmdb *k = container_of(kv, struct kv_lmdb, kv);
-    mdb_env_close(k->env);
-    free(k->dir);
-    free(k);
 }
 
 // ---- generations ------------------------------------------------------------------------------------------
@@ -511,10 +507,11 @@ static enum rc current_read(const char *dir, uint64_t *generation)
     return n >= 2 && text[0] >= '1' && text[0] <= '9' && strcmp(end, "\n") == 0 ? RC_OK : RC_CORRUPT;
 }
 
-static enum rc current_write(const char *dir, uint64_t generation)
+static enum rc current_write(struct kv_lmdb *k)
 {
+    const char *dir = k->dir;
     char text[32];
-    const int n = snprintf(text, sizeof(text), "%llu\n", (unsigned long long)generation);
+    const int n = snprintf(text, sizeof(text), "%llu\n", (unsigned long long)k->generation);
     char aside[PATH_MAX];
     char path[PATH_MAX];
     path_of(aside, dir, "CURRENT.tmp", 0);
@@ -529,10 +526,14 @@ static enum rc current_write(const char *dir, uint64_t generation)
         rc = rc_of_host(HOST_CALL_WRITE, errno, "write CURRENT.tmp of");
     }
     close(fd);
-    TRY(rc);
-    if (rename(aside, path) != 0) {
-        return rc_of_errno("rename CURRENT.tmp of");
+    if (rc == RC_OK && rename(aside, path) != 0) {
+        rc = rc_of_errno("rename CURRENT.tmp of");
     }
+    if (rc != RC_OK) {
+        unlink(aside);
+        return rc;
+    }
+    k->kv.is_tentative = false;  // CURRENT names it now, even if the sync fails.
     return dir_sync(dir);
 }
 
@@ -546,46 +547,31 @@ enum rc kv_lmdb_forget(const char *dir)
     return dir_sync(dir);
 }
 
-// Calls each generation's number; returns the highest. Foreign entries are none of our business.
-static uint64_t generations_each(const char *dir,
-                                 void (*each)(const char *dir, uint64_t generation, uint64_t keep),
-                                 uint64_t keep)
+// A later generation may be receiving a snapshot.
+static void remove_if_older(const char *dir, uint64_t generation, uint64_t keep)
 {
-    uint64_t highest = 0;
-    DIR *d = opendir(dir);
-    if (!d) {
-        return 0;
+    if (generation < keep) {
+        generation_remove(dir, generation);
     }
-    for (struct dirent *e = readdir(d); e; e = readdir(d)) {
-        char *end;
-        if (strncmp(e->d_name, "gen-", 4) != 0 || e->d_name[4] < '1' || e->d_name[4] > '9') {
-            continue;
-        }
-        const uint64_t generation = strtoull(e->d_name + 4, &end, 10);
-        if (*end != '\0') {
-            continue;
-        }
-        highest = generation > highest ? generation : highest;
-        if (each) {
-            each(dir, generation, keep);
-        }
-    }
-    closedir(d);
-    return highest;
 }
 
-static void generation_remove(const char *dir, uint64_t generation, uint64_t keep)
+// An interrupted kv_publish may not have synced CURRENT.
+static void remove_if_left_over(const char *dir, uint64_t generation, uint64_t keep)
 {
-    if (generation == keep) {
-        return;
+    if (generation != keep && dir_sync(dir) == RC_OK) {
+        generation_remove(dir, generation);
     }
-    char path[PATH_MAX];
-    path_of(path, dir, "gen-%llu/data.mdb", generation);
-    unlink(path);
-    path_of(path, dir, "gen-%llu/lock.mdb", generation);
-    unlink(path);
-    path_of(path, dir, "gen-%llu", generation);
-    rmdir(path);  // Fails if somebody put something in: it stays.
+}
+
+static void lmdb_close(struct kv *kv)
+{
+    struct kv_lmdb *k = container_of(kv, struct kv_lmdb, kv);
+    mdb_env_close(k->env);
+    if (kv->is_tentative) {
+        generation_remove(k->dir, k->generation);
+    }
+    free(k->dir);
+    free(k);
 }
 
 // The leader refuses what would fill `map_bytes` by the pages of its own store. The same rows may take more of them
@@ -593,7 +579,7 @@ static void generation_remove(const char *dir, uint64_t generation, uint64_t kee
 enum { MAP_SPARE = 4 };
 
 // Some hosts, such as emulators, refuse a large map. The store then gets the largest one that they allow.
-static enum rc env_map(struct kv_lmdb *k, uint64_t wanted_bytes)
+static enum rc env_map(struct kv_lmdb *k, uint64_t wanted_bytes, enum lmdb_file_state state)
 {
     enum { MAP_BYTES_MIN = 64 << 20 };
     char path[PATH_MAX];
@@ -607,7 +593,7 @@ static enum rc env_map(struct kv_lmdb *k, uint64_t wanted_bytes)
             log_warning("metadata store: this host allows a map of only %llu MiB", (unsigned long long)(bytes >> 20));
         }
         if (error != ENOMEM || bytes <= MAP_BYTES_MIN) {
-            if (error == EFBIG || (error == ENOMEM && k->kv.has_damaged_structure)) {
+            if (state == LMDB_FILE_OVERSIZED && (error == EFBIG || error == ENOMEM)) {
                 return RC_CORRUPT;  // The file asks for a map that is larger than any file.
             }
             return error > 0 && error != EINVAL ? rc_of_host(HOST_CALL_ACCESS, error, "open") : rc_of(error);
@@ -617,25 +603,25 @@ static enum rc env_map(struct kv_lmdb *k, uint64_t wanted_bytes)
     }
 }
 
-static enum rc check_structure(struct kv_lmdb *k)
+static enum rc check_structure(struct kv_lmdb *k, enum lmdb_file_state *state)
 {
     char path[PATH_MAX];
     path_of(path, k->dir, "gen-%llu/data.mdb", k->generation);
-    enum lmdb_file_state state;
-    const int error = kv_lmdb_check_pages(path, &state);
+    const int error = kv_lmdb_check_pages(path, state);
     if (error != 0) {
         return rc_of_host(HOST_CALL_ACCESS, error, "read");
     }
-    k->kv.has_damaged_structure = state != LMDB_FILE_INTACT;
-    return state == LMDB_FILE_STALE ? RC_CORRUPT : RC_OK;
+    k->kv.has_damaged_structure = *state != LMDB_FILE_INTACT;
+    return *state == LMDB_FILE_STALE ? RC_CORRUPT : RC_OK;
 }
 
 static enum rc env_open(struct kv_lmdb *k, uint64_t map_bytes, bool is_new)
 {
+    enum lmdb_file_state state = LMDB_FILE_INTACT;
     if (!is_new) {
-        TRY(check_structure(k));
+        TRY(check_structure(k, &state));
     }
-    TRY(env_map(k, map_bytes * MAP_SPARE));
+    TRY(env_map(k, map_bytes * MAP_SPARE, state));
     MDB_txn *txn;
     TRY(rc_of(mdb_txn_begin(k->env, NULL, 0, &txn)));
     for (int i = 0; i < KV_TABLES; i++) {
@@ -664,10 +650,10 @@ static enum rc lmdb_publish(struct kv *kv)
     TRY(dir_sync(k->dir));
     enum rc written;
     do {
-        written = current_write(k->dir, k->generation);
+        written = current_write(k);
     } while (written == RC_NO_SPACE && ask_for_room(LOCK_BYTES));
     TRY(written);
-    generations_each(k->dir, generation_remove, k->generation);
+    generations_each(k->dir, remove_if_older, k->generation);
     return RC_OK;
 }
 
@@ -755,8 +741,8 @@ static enum rc generation_make(const char *dir, uint64_t map_bytes, struct kv **
     if (rc == RC_OK) {
         rc = generation_open(dir, generation, map_bytes, true, out);
     }
-    if (host_error_is_temporary(rc)) {
-        generation_remove(dir, generation, 0);
+    if (rc != RC_OK) {
+        generation_remove(dir, generation);
     }
     return rc;
 }
@@ -790,8 +776,6 @@ enum rc kv_lmdb_open(const char *dir, uint64_t map_bytes, struct kv **out)
     } while (rc == RC_NO_SPACE && ask_for_room(LOCK_BYTES));
     TRY(rc);
     TRY(generation_open(dir, generation, map_bytes, false, out));
-    if ((*out)->has_damaged_structure) {
-        generations_each(dir, generation_remove, generation);  // Interrupted copies would take the next one's room.
-    }
+    generations_each(dir, remove_if_left_over, generation);
     return RC_OK;
 }

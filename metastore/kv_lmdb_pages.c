@@ -58,6 +58,7 @@ struct file_check {
     size_t page_bytes, pages, transaction;
     uint8_t *claimed;  // Has a bit for each page.
     size_t claimed_count;
+    bool has_all_pages;  // Neither meta page counts pages beyond the end of the file.
     bool is_root_free;
 };
 
@@ -302,6 +303,8 @@ static bool check_file(struct file_check *f, size_t file_bytes)
         metas[1].free_pages.page_bytes != f->page_bytes) {
         return false;
     }
+    const size_t file_pages = file_bytes / f->page_bytes;
+    f->has_all_pages = metas[0].last_page < file_pages && metas[1].last_page < file_pages;
     // Transactions write the two pages in turn.
     const size_t newer = metas[1].transaction > metas[0].transaction;
     const struct meta_page *meta = &metas[newer];
@@ -333,8 +336,10 @@ int kv_lmdb_check_pages(const char *path, enum lmdb_file_state *state)
         f.error = errno;
     } else if (check_file(&f, (size_t)st.st_size)) {
         *state = LMDB_FILE_INTACT;
+    } else if (f.is_root_free) {
+        *state = LMDB_FILE_STALE;
     } else {
-        *state = f.is_root_free ? LMDB_FILE_STALE : LMDB_FILE_DAMAGED;
+        *state = f.has_all_pages ? LMDB_FILE_DAMAGED : LMDB_FILE_OVERSIZED;
     }
     close(f.fd);
     return f.error;

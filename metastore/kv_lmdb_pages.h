@@ -8,6 +8,7 @@
 enum lmdb_file_state {
     LMDB_FILE_INTACT,
     LMDB_FILE_DAMAGED,
+    LMDB_FILE_OVERSIZED,  // It is damaged, and may ask for a map that is far larger than itself.
     LMDB_FILE_STALE,  // Its root is a free page, so rows that look intact may be those of any earlier time.
 };
 

@@ -71,6 +71,7 @@ static enum rc open_copy(struct tree *t, struct kv *original, const char *dir, u
 {
     struct kv *copy;
     TRY(kv_lmdb_create(dir, map_bytes, &copy));
+    copy->is_tentative = true;  // This may be the main thread or a worker, which must not wait for room.
     enum rc rc = copy_rows(original, copy);
     if (rc != RC_OK) {
         kv_close(copy);
@@ -84,6 +85,21 @@ static enum rc open_copy(struct tree *t, struct kv *original, const char *dir, u
     return rc;
 }
 
+// The caller repeats a repair for as long as a shortage lasts.
+static void log_repair(const char *dir, enum rc rc)
+{
+    static enum rc last_rc;
+    if (rc == RC_OK) {
+        log_warning("metadata store: its file was damaged, but all entries are intact; they were copied to a "
+                    "new file");
+    } else if (rc != last_rc) {
+        log_error("metadata store: its file in %s is damaged, and the entries cannot be copied to a new file "
+                  "(%s); all of them are intact, so keep that folder",
+                  dir, rc_text(rc));
+    }
+    last_rc = rc;
+}
+
 enum rc tree_open_stored(struct tree *t, const char *dir, uint64_t map_bytes)
 {
     struct kv *kv;
@@ -92,10 +108,12 @@ enum rc tree_open_stored(struct tree *t, const char *dir, uint64_t map_bytes)
     if (!kv->has_damaged_structure) {
         return RC_OK;
     }
-    log_warning(
-        "metadata store: its file is damaged, but all entries are intact; they are copied to a new file");
     tree_close(t);
-    const enum rc rc = open_copy(t, kv, dir, map_bytes);
+    enum rc rc = open_copy(t, kv, dir, map_bytes);
+    if (rc == RC_CORRUPT || rc == RC_NO_FILE) {
+        rc = RC_IO;  // It is the copy that has failed, so the caller must not give up the original.
+    }
     kv_close(kv);
+    log_repair(dir, rc);
     return rc;
 }

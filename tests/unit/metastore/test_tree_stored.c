@@ -4,21 +4,77 @@
 #include "meta_fixture.h"
 #include "metastore/tree_stored.h"
 #include "node/base/env.h"
+#include "node/base/log.h"
 #include "tests/unit/suite.h"
+#include <errno.h>
 #include <fcntl.h>
+#include <glob.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
 
 enum { MAP_BYTES = 16 << 20, NAMES = 60, FILE_BYTES_MAX = 2 << 20 };
+
+// The file calls below are counted, and those from `first` to `last` fail.
+static struct failures {
+    int error;
+    uint32_t count, first, last;
+} failures;
+
+static bool fails(void)
+{
+    failures.count++;
+    if (failures.count < failures.first || failures.count > failures.last) {
+        return false;
+    }
+    errno = failures.error;
+    return true;
+}
+
+int open(const char *file, int oflag, ...)
+{
+    return fails() ? -1 : openat(AT_FDCWD, file, oflag, 0600);
+}
+
+int mkdir(const char *path, mode_t mode)
+{
+    return fails() ? -1 : mkdirat(AT_FDCWD, path, mode);
+}
+
+int rename(const char *old, const char *new)
+{
+    return fails() ? -1 : renameat(AT_FDCWD, old, AT_FDCWD, new);
+}
+
+ssize_t pread(int fd, void *buf, size_t nbytes, off_t offset)
+{
+    return fails() ? -1 : syscall(SYS_pread64, fd, buf, nbytes, offset);
+}
+
+ssize_t pwrite(int fd, const void *buf, size_t n, off_t offset)
+{
+    return fails() ? -1 : syscall(SYS_pwrite64, fd, buf, n, offset);
+}
+
+ssize_t writev(int fd, const struct iovec *iovec, int count)
+{
+    return fd > STDERR_FILENO && fails() ? -1 : syscall(SYS_writev, fd, iovec, count);
+}
+
+static int allocate_or_fail(int fd, uint64_t bytes)
+{
+    return fails() ? errno : 0;
+}
 
 // Thousands of stores are written here, and none has to survive a crash.
 int fsync(int fd)
 {
-    return 0;
+    return fails() ? -1 : 0;
 }
 
 int fdatasync(int fildes)
 {
-    return 0;
+    return fsync(fildes);
 }
 
 static enum rc open_bench(struct bench *b, const char *dir)
@@ -191,6 +247,87 @@ START_TEST(an_interrupted_copy_gives_its_room_to_the_next)
 }
 END_TEST
 
+static size_t count_files(const char *dir)
+{
+    char pattern[512];
+    snprintf(pattern, sizeof(pattern), "%s/*", dir);
+    glob_t found;
+    ck_assert_int_eq(glob(pattern, 0, NULL, &found), 0);
+    const size_t count = found.gl_pathc;
+    globfree(&found);
+    return count;
+}
+
+static bool is_copy_published(const char *dir)
+{
+    const int fd = open_below(dir, "CURRENT", O_RDONLY);
+    char digit;
+    ck_assert_int_eq(read(fd, &digit, 1), 1);
+    close(fd);
+    return digit != '1';
+}
+
+// Returns the number of file calls. The caller of tree_open_stored gives up a store that is damaged or
+// absent.
+static uint32_t repair_with(struct failures planned)
+{
+    char *dir = store_with_wrong_free_root();
+    struct bench b;
+    failures = planned;
+    const enum rc rc = open_bench(&b, dir);
+    const uint32_t calls = failures.count;
+    failures = (struct failures){0};
+    ck_assert_msg(rc != RC_CORRUPT && rc != RC_NO_FILE, "call %u gives up the store", planned.first);
+    if (rc == RC_OK) {
+        bench_close(&b);
+    }
+    // If the last sync has failed, a crash may still bring back the original.
+    const bool needs_both = rc != RC_OK && is_copy_published(dir);
+    ck_assert_msg(count_files(dir) == (needs_both ? 3 : 2), "call %u leaves the wrong files", planned.first);
+    ck_assert_int_eq(open_bench(&b, dir), RC_OK);
+    ck_assert_uint_eq(b.index, 20);
+    ck_assert_int_eq(tree_check(&b.tree), RC_OK);
+    ck_assert(was_copied(dir));
+    ck_assert_uint_eq(count_files(dir), 2);
+    bench_close(&b);
+    temp_remove(dir);
+    return calls;
+}
+
+static void discard_line(void *ctx, enum log_level level, const char *line)
+{
+}
+
+START_TEST(a_repair_that_fails_returns_and_can_be_repeated)
+{
+    static const int errors[] = {ENOSPC, EIO, EMFILE, EACCES, EFBIG, ENOMEM};
+    log_set_sink(discard_line, NULL);
+    kv_lmdb_set_allocate(allocate_or_fail);
+    const uint32_t calls = repair_with((struct failures){0});
+    ck_assert_uint_gt(calls, 30);
+    for (uint32_t first = 1; first <= calls; first++) {
+        repair_with(
+            (struct failures){.error = errors[_i / 2], .first = first, .last = _i % 2 ? UINT32_MAX : first});
+    }
+}
+END_TEST
+
+// A rebuilt store may be published while a snapshot is arriving.
+START_TEST(publishing_leaves_a_later_generation_alone)
+{
+    char *dir = temp_dir();
+    struct kv *rebuilt, *incoming;
+    ck_assert_int_eq(kv_lmdb_create(dir, MAP_BYTES, &rebuilt), RC_OK);
+    ck_assert_int_eq(kv_lmdb_create(dir, MAP_BYTES, &incoming), RC_OK);
+    ck_assert_int_eq(kv_publish(rebuilt), RC_OK);
+    ck_assert_int_eq(kv_publish(incoming), RC_OK);
+    ck_assert_uint_eq(count_files(dir), 2);
+    kv_close(rebuilt);
+    kv_close(incoming);
+    temp_remove(dir);
+}
+END_TEST
+
 // A reader keeps pages from being used again, which makes the lists of free pages many and long.
 START_TEST(an_intact_store_is_never_copied)
 {
@@ -224,6 +361,8 @@ int main(void)
     tcase_add_loop_test(t, a_store_that_opens_with_a_flipped_bit_keeps_all_later_changes, 8, 12);
     tcase_add_test(t, a_wrong_root_of_the_free_pages_loses_no_rows);
     tcase_add_test(t, an_interrupted_copy_gives_its_room_to_the_next);
+    tcase_add_loop_test(t, a_repair_that_fails_returns_and_can_be_repeated, 0, 12);
+    tcase_add_test(t, publishing_leaves_a_later_generation_alone);
     tcase_add_loop_test(t, an_intact_store_is_never_copied, 0, 2);
     return suite_run("tree_stored", t);
 }
