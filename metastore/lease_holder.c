@@ -17,6 +17,11 @@ static void give_back(struct metastore *m)
     m->holder.pending_stamp = 0;
 }
 
+void metastore_give_up_lease(struct metastore *m)
+{
+    give_back(m);
+}
+
 // Whether a worker is a whole round behind the first. The leader compares a node with the majority, so it
 // bars nobody if most nodes have such a worker, and answers would wait for the end of their leases.
 static bool has_late_worker(struct metastore *m, uint64_t seen, uint64_t now)

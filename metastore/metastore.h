@@ -110,6 +110,9 @@ MUST_USE bool metastore_await_visible(struct metastore *m, uint32_t worker, meta
 // The worker has every change that was answered, and every one that was committed more than METASTORE_LEASE_MS ago.
 enum { METASTORE_LEASE_MS = 2000 };
 bool metastore_holds_lease(struct metastore *m, uint32_t worker);
+// On worker 0, after its last turn and before it closes the links between nodes. The leader takes that for
+// the end of the process, although other workers may still run.
+void metastore_give_up_lease(struct metastore *m);
 // The gate needs no barrier, and this node knows of no further change that is under way.
 bool metastore_is_proven_current(struct metastore *m, uint32_t worker);
 

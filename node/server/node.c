@@ -284,6 +284,9 @@ static void on_worker_stopping(void *ctx)
     if (w->host) {
         net_share_stop(w->node->share, w->number);
     }
+    if (w->number == 0 && w->node->cluster.metastore) {
+        metastore_give_up_lease(w->node->cluster.metastore);
+    }
     if (w->number == 0 && w->node->cluster.peers) {
         peer_net_close(w->node->cluster.peers, NULL, NULL);
         w->node->cluster.peers = NULL;

@@ -147,6 +147,12 @@ void checks_forget_site(struct world *w, enum world_site site)
     free_values(&w->groups[site]);
 }
 
+bool world_holds_lease(struct world *w, uint32_t node)
+{
+    thread_visit(machine_of(w, node));
+    return clocks_mono_ns(machine_of(w, node)) < image_lease_end_ns();
+}
+
 uint64_t world_unproven_passes(struct world *w, uint32_t node)
 {
     if (!world_node_is_up(w, node)) {

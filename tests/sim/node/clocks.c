@@ -9,7 +9,11 @@ enum { OUTAGE_LOOKS = 12, STEP_ONE_IN = 10, SLOWER_PERCENT_MAX = 20 };
 
 uint64_t kernel_mono_ns(void)
 {
-    const struct machine *m = thread_machine();
+    return clocks_mono_ns(thread_machine());
+}
+
+uint64_t clocks_mono_ns(const struct machine *m)
+{
     return m->world->sim.now * 100 / (100 + m->clock_slower_percent) + m->clock_offset_ns;
 }
 

@@ -113,5 +113,6 @@ bool image_has_amnesiac(void);  // A replica on this ready node has lost state.
 bool image_leads(const char *vhost, const char *queue);
 uint64_t image_metadata_term_led(void);  // 0 unless it leads the metadata group.
 uint64_t image_metadata_entries(void);
+uint64_t image_lease_end_ns(void);
 uint64_t image_unproven_passes(void);
 const struct budget *image_budget(uint32_t worker);  // NULL if there is no such worker.

@@ -199,6 +199,7 @@ static inline bool machine_has_fault(const struct machine *m, enum world_fault f
 
 // clocks.c
 uint64_t clocks_true_duration_ns(const struct machine *m, uint64_t ns);  // Of one on its monotonic clock.
+uint64_t clocks_mono_ns(const struct machine *m);
 
 // heap.c
 struct heap *heap_of_node(uint32_t node);  // The same in every run.

@@ -169,6 +169,8 @@ uint64_t world_last_fault_ns(const struct world *w, uint32_t faults, uint32_t no
 uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queue);
 uint32_t world_metadata_leader(struct world *w);                  // The one with the highest term, or 0.
 uint64_t world_metadata_entries(struct world *w, uint32_t node);  // Of its tree. The node must be ready.
+// Whether its workers may answer from their own copies of the metadata. The node must have been ready.
+bool world_holds_lease(struct world *w, uint32_t node);
 // How often this run of the node has given up proving that its metadata is current, and gone on.
 uint64_t world_unproven_passes(struct world *w, uint32_t node);
 // The shares of memory of a worker, counted from 0, until the next event. NULL if there is no such worker.

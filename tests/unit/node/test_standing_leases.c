@@ -11,15 +11,20 @@ enum { PROMPT_MS = 20, ELECTION_MS = 1500, LEASE_WAIT_MS = 2500 };
 static uint32_t leader, healthy, other;
 static struct peer *client;  // At the healthy node.
 
-static void set_up(void)
+static void set_up_with(const char *config)
 {
-    fixture_begin(3, NULL);
+    fixture_begin(3, config);
     wait_ms(3000);
     leader = world_metadata_leader(fixture.world);
     healthy = leader % 3 + 1;
     other = healthy % 3 + 1;
     client = peer_open_at(healthy, DIALECT_AMQP09, 0);
     amqp09_declare(client, "q", "classic", 0);
+}
+
+static void set_up(void)
+{
+    set_up_with(NULL);
 }
 
 static void send_now(struct peer *p)
@@ -218,6 +223,25 @@ START_TEST(the_end_of_a_process_ends_its_lease)
 {
     ck_assert(world_inject(fixture.world, WORLD_KILL, _i ? leader : other, 0, LONG_NS));
     ck_assert_uint_le(bind_ms(), 60);
+}
+END_TEST
+
+enum { STOP_POLL_MS = 5, STOP_POLLS = 14 };
+
+// The first worker closes the links between nodes, which the others take for the end of the process.
+START_TEST(a_worker_that_is_the_last_to_stop_has_no_lease)
+{
+    fixture_end();
+    set_up_with("warren.workers = 2");
+    struct world *w = fixture.world;
+    ck_assert(world_holds_lease(w, other));
+    ck_assert(world_inject(w, WORLD_RESTART, other, 0, LONG_NS));
+    wait_ms(STOP_POLL_MS * (uint64_t)_i);
+    const bool is_stalled = world_node_is_up(w, other) && world_stop_worker(w, other, 1, SIM_S);
+    ck_assert_msg(_i < STOP_POLLS - 1 || !is_stalled, "the cases do not cover the whole stop");
+    wait_ms(200);
+    ck_assert_uint_le(bind_ms(), 60);
+    ck_assert(!world_node_is_up(w, other) || !world_holds_lease(w, other));
 }
 END_TEST
 
@@ -520,6 +544,7 @@ int main(void)
     tcase_add_loop_test(tests, publishes_do_not_notice_the_metadata_leader, 0, TROUBLES * DIALECT_STREAM);
     tcase_add_loop_test(tests, a_node_that_was_late_waits_for_a_stuttering_leader_only_for_a_while, 0, 4);
     tcase_add_loop_test(tests, the_end_of_a_process_ends_its_lease, 0, 2);
+    tcase_add_loop_test(tests, a_worker_that_is_the_last_to_stop_has_no_lease, 0, STOP_POLLS);
     tcase_add_loop_test(tests, a_node_that_is_cut_off_delays_changes_once, 0, 2);
     tcase_add_test(tests, a_close_before_a_reconnect_is_no_sign_that_a_node_has_ended);
     tcase_add_loop_test(tests, a_short_cut_by_resets_does_not_pass_for_the_end_of_a_process, 0, 5);

@@ -197,6 +197,11 @@ void image_set_metadata_full(bool is_full)
     node->cluster.metastore->config.map_bytes = is_full ? 1 : node->cluster.map_bytes;
 }
 
+uint64_t image_lease_end_ns(void)
+{
+    return atomic_load(&node->cluster.metastore->shared_lease_until);
+}
+
 uint64_t image_unproven_passes(void)
 {
     uint64_t passes = 0;
