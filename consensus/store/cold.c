@@ -283,13 +283,32 @@ bool cold_take(struct cold *c, struct span record, struct buf *to)
 
 // ---- offset arrays ------------------------------------------------------------------------------
 
+static uint8_t *take_least_recently_used(struct cold *c)
+{
+    struct cold_page *oldest = NULL;
+    for (struct cold_page *p = c->pages; p < c->pages + COLD_PAGES; p++) {
+        if (p->ptr != NULL && (oldest == NULL || p->last_use < oldest->last_use)) {
+            oldest = p;
+        }
+    }
+    if (oldest == NULL) {
+        return mem_alloc(COLD_PAGE_BYTES);
+    }
+    uint8_t *memory = oldest->ptr;
+    oldest->ptr = NULL;
+    return memory;
+}
+
+// The cache grows only when an evicted page is wanted again. Otherwise it would fill with deleted segments.
 static enum rc page_read(struct cold *c, uint64_t seq, uint64_t number, const struct cold_page **out)
 {
     struct cold_page *p = &c->pages[(seq * 31 + number) % COLD_PAGES];
-    if (p->seq != seq || p->page != number) {
+    const bool was_cached = p->seq == seq && p->page == number;
+    p->last_use = ++c->page_uses;
+    if (!was_cached || p->ptr == NULL) {
         TRY(file_open(c, (struct cold_file){.seq = seq, .is_segment = true}));
         if (p->ptr == NULL) {
-            p->ptr = mem_alloc(COLD_PAGE_BYTES);
+            p->ptr = was_cached ? mem_alloc(COLD_PAGE_BYTES) : take_least_recently_used(c);
         }
         p->seq = 0;
         size_t got = 0;

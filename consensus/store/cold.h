@@ -10,7 +10,7 @@ enum {
     COLD_AHEAD_MIN = 16 << 10,
     COLD_AHEAD_MAX = 1 << 20,
     COLD_LARGE_BYTES = 4 << 20,  // Records above this are copied in pieces.
-    COLD_PAGES = 64,  // Pages of offset arrays kept: 1 MiB a worker.
+    COLD_PAGES = 64,  // Pages of offset arrays kept at most: 1 MiB a reader.
     COLD_PAGE_BYTES = 16 << 10,
 };
 
@@ -32,7 +32,8 @@ struct cold_page {
     uint64_t seq;   // Segment; 0 free.
     uint64_t page;  // Number in the file.
     uint32_t len;   // Valid bytes.
-    uint8_t *ptr;
+    uint8_t *ptr;   // NULL once it is evicted.
+    uint64_t last_use;  // The value of page_uses at that time.
 };
 
 struct cold {
@@ -47,6 +48,7 @@ struct cold {
     size_t ahead;  // Next read.
     uint64_t reads;  // Of records, since the start.
     uint64_t run_seq, run_end;  // The segment and about the end of cold_begin_run's run. 0: there is none.
+    uint64_t page_uses;
     struct cold_page pages[COLD_PAGES];
 };
 
