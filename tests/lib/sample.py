@@ -15,8 +15,8 @@ def rank(name, key):
     return int(hashlib.sha256(f"{key} {name}".encode()).hexdigest(), 16)
 
 
-def is_chosen(name, key, one_in):
-    return rank(name, key) % one_in == 0
+def is_chosen(name, key, one_in, part=1):
+    return rank(name, key) % one_in == part - 1
 
 
 class TimeLimit:
@@ -44,6 +44,7 @@ class TimeLimit:
 
 def pytest_addoption(parser):
     parser.addoption("--one-in", type=int, default=1, metavar="N", help="run about one test file in N")
+    parser.addoption("--part", type=int, default=1, help="which of those N shares to run, from 1")
     parser.addoption("--seconds", type=int, help="shuffle the files, and begin tests for only so long")
     parser.addoption("--sample-key", default="", help="the text that chooses those files")
     parser.addoption("--jitter", action="store_true", help="pause nodes at random, and slow the disk of n3")
@@ -52,6 +53,8 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     if config.option.one_in < 1:
         raise pytest.UsageError("--one-in must be at least 1")
+    if not 1 <= config.option.part <= config.option.one_in:
+        raise pytest.UsageError("--part must be between 1 and the value of --one-in")
     if config.option.seconds is not None:
         config.pluginmanager.register(TimeLimit(config.option.seconds))
     if config.option.jitter:
@@ -67,7 +70,8 @@ def pytest_ignore_collect(collection_path, config):
     if not collection_path.match("test_*.*"):
         return None
     name = os.path.relpath(collection_path, sandbox.TOP)
-    return None if is_chosen(name, config.option.sample_key, config.option.one_in) else True
+    options = config.option
+    return None if is_chosen(name, options.sample_key, options.one_in, options.part) else True
 
 
 def pytest_terminal_summary(terminalreporter, config):

@@ -148,7 +148,23 @@ def test_the_checklist_has_every_part_of_the_tests_that_run_alone():
 def test_the_quick_checklist_has_every_step():
     whole, quick = (re.findall(r"^\w\S*", Path(__file__).with_name(name).read_text(), re.M)
                     for name in ("steps.txt", "quick-steps.txt"))
-    assert "lint" in whole and quick == whole
+    joined = dict.fromkeys(re.sub(r"(?<=san)-\d+$", "", name) for name in whole)
+    assert "lint" in whole and quick == list(joined)
+
+
+@pytest.mark.parametrize("target", ["asan", "tsan"])
+def test_the_checklist_has_every_part_of_a_sanitizer(target):
+    flags = re.findall(rf"make {target} (.*)", Path(__file__).with_name("steps.txt").read_text())
+    assert flags
+    for part, found in enumerate(flags, 1):
+        assert found == f'PYTEST_FLAGS="--one-in={len(flags)} --part={part}"'
+
+
+def test_a_name_stands_for_all_of_its_parts(tree):
+    names = "a-1", "a-10", "ab", "b-a"
+    (tree / "../steps").write_text("".join(f"{name} echo {name} >>../ran\n" for name in names))
+    assert check(tree, "a")[1] == ["a-1", "a-10"]
+    assert check(tree, "a-1")[1] == ["a-1"]
 
 
 def test_the_commit_picks_the_sample_of_a_step(tree):

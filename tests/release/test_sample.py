@@ -27,6 +27,7 @@ def test_only_the_chosen_files_are_collected():
 
     every, chosen = collected(), collected("--one-in=2", "--sample-key=abc")
     assert chosen < every and chosen == {name for name in every if is_chosen(name, "abc", 2)}
+    assert collected("--one-in=2", "--sample-key=abc", "--part=2") == every - chosen
 
 
 def test_a_time_limit_leaves_the_beginning_of_a_file_that_the_key_chooses(tmp_path):
