@@ -74,7 +74,7 @@ def test_every_fault_patch_still_applies():
     patches = sorted(Path(top, "tests/sim/faults").glob("*.patch"))
     assert patches
     for patch in patches:
-        run("patch", "--dry-run", "--force", "-p1", "-d", top, "-i", patch)
+        run("patch", "--dry-run", "--force", "--fuzz=0", "-p1", "-d", top, "-i", patch)
 
 
 @pytest.mark.long
