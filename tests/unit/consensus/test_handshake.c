@@ -380,6 +380,38 @@ static void decode_join_reply(struct span s)
     }
 }
 
+// The padding between the fields has no defined value.
+static void assert_same_beat(const struct peer_beat *sent, const struct peer_beat *got)
+{
+#define SAME(field) ck_assert_mem_eq(&sent->field, &got->field, sizeof(sent->field))
+    SAME(incarnation);
+    SAME(number);
+    SAME(echo);
+    SAME(echo_held_us);
+    SAME(round_trip_ns);
+    SAME(slowness.state);
+    SAME(slowness.cause);
+    SAME(slowness.delay_us);
+    SAME(slowness.usual_us);
+    SAME(slowness.peers_us);
+    SAME(slowness.stopped_worker);
+    SAME(slowness.has_busy_links);
+    SAME(progress_count);
+    SAME(wal_age_ms);
+    SAME(stream_age_ms);
+    SAME(meta_commit);
+    SAME(alarms);
+    SAME(leads_moved);
+    SAME(wall_ms);
+    SAME(time_ms);
+    SAME(is_time_agreed);
+    SAME(is_recent);
+    SAME(arrived_ns);
+    SAME(reaches_len);
+    SAME(reaches);
+#undef SAME
+}
+
 START_TEST(hellos_proofs_and_beats_survive_every_prefix_and_bit_flip)
 {
     peer_hello_encode(&wire, &hello_a, false);
@@ -405,7 +437,7 @@ START_TEST(hellos_proofs_and_beats_survive_every_prefix_and_bit_flip)
     torture(&wire, decode_beat);
     struct peer_beat out;
     ck_assert_int_eq(peer_beat_decode(buf_span(&wire), &out), RC_OK);
-    ck_assert_mem_eq(&beat, &out, sizeof(beat));
+    assert_same_beat(&beat, &out);
 }
 END_TEST
 
