@@ -7,6 +7,7 @@
 // number. libuv is a shared library and finds this `syscall` first.
 #include <dlfcn.h>
 #include <stdarg.h>
+#include <sys/socket.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -26,4 +27,16 @@ long syscall(long number, ...)
     }
     syscall_fn *next = (syscall_fn *)dlsym(RTLD_NEXT, "syscall");
     return next(number, a[0], a[1], a[2], a[3], a[4], a[5]);
+}
+
+int __interceptor_connect(int fd, const struct sockaddr *address, socklen_t len);
+
+// The sanitizer takes every connect for the creation of its descriptor. With AF_UNSPEC it only resets the
+// connection, which is safe while another thread uses the socket (node/net/socket_owners.c).
+int connect(int fd, const struct sockaddr *address, socklen_t len)
+{
+    if (address->sa_family == AF_UNSPEC) {
+        return (int)syscall(SYS_connect, (long)fd, address, (long)len, 0L, 0L, 0L);
+    }
+    return __interceptor_connect(fd, address, len);
 }
