@@ -34,6 +34,8 @@ KINDS = {"EIO": OPEN | CREATE | READ | STAT | NAME | ALLOCATE | WRITE | SYNC, "E
 PIKA_TRANSPORT = "pika.adapters.utils.io_services_utils._AsyncTransportBase"
 # pika raises the last two if the server ends while it connects.
 CONNECTION_ERRORS = (pika.exceptions.AMQPConnectionError, OSError, ValueError)
+# A node aborts when its disk has failed.
+DELIBERATE_ENDS = (-signal.SIGABRT, -signal.SIGTERM)
 DURATIONS_MS = (0, 200)
 NODES_AT_ONCE = 6  # A case mostly waits.
 CONF = "warren.wal_file_bytes = 1MiB\ndisk_free_limit.absolute = 0\nwarren.workers = 1\n"
@@ -119,6 +121,9 @@ class Subject:
         with self.errors.failing(node.data, KINDS[error], getattr(errno, error), first, lasts_ms) as control:
             # LMDB gives up after any failed write of its root page. A restart alone must cure that.
             has_changed = self.run_workload(lambda: control.failed_kinds & final or "MDB_PANIC" in node.log())
+        node.check_assertions()
+        status = node.process.returncode
+        assert status >= 0 or status in DELIBERATE_ENDS, f"the node ended by signal {-status}"
         assert "delete" not in node.log().lower()
         if not has_changed:
             return control.count

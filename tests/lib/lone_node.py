@@ -6,6 +6,7 @@ import time
 
 import pika
 
+from crashes import failed_assertions
 from namespaces import unshare
 from waiting import wait_until
 from warren import NODE_ENV, await_release_level, build
@@ -75,6 +76,11 @@ class Node:
         self.stop(signal.SIGKILL)
         if kind and self.process:
             print(f"the end of the log of {self.name}:", *self.log().splitlines()[-25:], sep="\n")
+        self.check_assertions()
+
+    def check_assertions(self):
+        crashes = failed_assertions(self.log_path)
+        assert not crashes, crashes
 
     def ctl(self, *args, check=True):
         command = [os.path.join(build, "warrenctl"), "--socket", os.path.join(self.data, "control.sock")]

@@ -1,6 +1,6 @@
 """Adds up a run, prints the closing line, and fails the run for what pytest alone would let pass.
 
-That is a report of the address or thread sanitizer, and in CI a skipped test.
+That is a report of a sanitizer, and in CI a skipped test.
 """
 import os
 import subprocess
@@ -21,6 +21,8 @@ def configure_sanitizers():
         os.environ["WARREN_SANITIZED"] = str(factor)
         # A server that exits frees nothing, on purpose. Many tests preload a library that injects faults.
         os.environ["ASAN_OPTIONS"] = f"detect_leaks=0:verify_asan_link_order=0:log_path={REPORTS}"
+        # Beside ASan, GCC's UBSan writes only its summary to this path, and by default it has none.
+        os.environ["UBSAN_OPTIONS"] = f"print_summary=1:report_error_type=1:log_path={REPORTS}"
         os.environ["TSAN_OPTIONS"] = f"log_path={REPORTS} exitcode=0"
     # Check's own limits are for an idle machine, and other tests run at the same time.
     os.environ["CK_DEFAULT_TIMEOUT"] = "30"

@@ -1,9 +1,10 @@
 """What Warren's client and fault tests share: a local cluster, a checking publisher and consumer on pika."""
-import json, os, shutil, subprocess, sys, threading, time, traceback
+import glob, json, os, shutil, subprocess, sys, threading, time, traceback
 
 import pika
 
 import sandbox
+from crashes import failed_assertions
 from waiting import LIMIT_S, wait_until
 
 top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -103,9 +104,11 @@ class Cluster:
     def __exit__(self, kind, value, tb):
         if kind:
             print(self.log_ends())
+        crashes = failed_assertions(*glob.glob(f"{glob.escape(self.root)}/n*.log"))
         self.do("down", check=False)
         shutil.rmtree(self.root, ignore_errors=True)  # Tests leave files of their own there.
         self.sandbox.release()
+        assert not crashes, crashes
 
     def allow_power_cuts(self, shim):
         """Nodes that start from now on run under powercut.c. WARREN_WRAP cannot name a path with a space, as the checkout's may be."""
