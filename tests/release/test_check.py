@@ -154,7 +154,7 @@ def test_the_quick_checklist_has_every_step():
 
 @pytest.mark.parametrize("target", ["asan", "tsan"])
 def test_the_checklist_has_every_part_of_a_sanitizer(target):
-    flags = re.findall(rf"make {target} (.*)", Path(__file__).with_name("steps.txt").read_text())
+    flags = re.findall(rf"-\d+ +make {target} (.*)", Path(__file__).with_name("steps.txt").read_text())
     assert flags
     for part, found in enumerate(flags, 1):
         assert found == f'PYTEST_FLAGS="--one-in={len(flags)} --part={part}"'
