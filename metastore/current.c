@@ -27,8 +27,8 @@ static void raise_answered(struct metastore *m, uint64_t index)
 // This runs in every turn. A node that joins needs several turns of this one before it can answer a client.
 void current_note_status(struct metastore *m, const struct consensus_status *status)
 {
-    const bool is_alone = host_uses_leases(m->host) && status->role == ROLE_LEADER && status->is_ready &&
-                          status->config->count == 1;
+    const bool is_alone =
+        m->uses_leases && status->role == ROLE_LEADER && status->is_ready && status->config->count == 1;
     if (is_alone != atomic_load(&m->shared_is_alone)) {
         raise_answered(m, status->commit);
         atomic_store(&m->shared_is_alone, is_alone);
@@ -53,7 +53,7 @@ uint64_t current_seen_by_all(const struct metastore *m)
 void current_feed_begins(struct worker *w, const struct feed *f)
 {
     w->is_whole &= !f->is_load;
-    w->knows_leases |= host_uses_leases(w->m->host) && feature_is_enabled(FEATURE_STANDING_LEASES, f->level);
+    w->knows_leases |= w->m->uses_leases && feature_is_enabled(FEATURE_STANDING_LEASES, f->level);
     if (f->changes.len > 0 || f->level > w->level) {
         w->changed = (struct change_mark){.index = f->index, .at = metastore_now(w->m)};
     }

@@ -14,7 +14,7 @@ enum { RENEWAL_TIMEOUT_MS = 1000 };
 // A node of an older release would vote without mentioning the lease.
 bool legacy_lease_is_possible(const struct metastore *m)
 {
-    return host_uses_leases(m->host) && feature_is_enabled(FEATURE_READ_LEASES, m->workers[0].level) &&
+    return m->uses_leases && feature_is_enabled(FEATURE_READ_LEASES, m->workers[0].level) &&
            !m->workers[0].knows_leases;
 }
 

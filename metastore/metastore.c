@@ -414,6 +414,7 @@ void metastore_flush(struct metastore *m)
 void metastore_close(struct metastore *m)
 {
     m->group = NULL;  // Its host may be gone: jobs that come back now tell it nothing.
+    m->host = NULL;
     inline_turn(m);
     uint32_t pos = 0;
     struct request *r;
@@ -457,6 +458,7 @@ enum rc metastore_start(struct metastore *m, struct host *h, uint64_t replica_id
 {
     assert(!m->group);
     m->host = h;
+    m->uses_leases = host_uses_leases(h);
     host_on_frames(h, FRAME_META, FRAME_META_REPLY, requests_on_frame, m);
     m->watcher = (struct host_watcher){.lane_reset = on_lane_reset, .ctx = m};
     host_watch(h, &m->watcher);

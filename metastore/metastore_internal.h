@@ -109,6 +109,7 @@ struct metastore {
     _Atomic bool shared_is_damaged;
     _Atomic uint64_t shared_commit;  // Highest commit index known; relaxed, it only delays.
     uint64_t session;
+    bool uses_leases;  // A copy of the host's setting, since the last jobs can come back after the host's end.
     // lease_legacy.c. Worker 0 writes the first two, and all three are sequentially consistent.
     _Atomic uint64_t shared_legacy_until;  // Monotonic time.
     _Atomic uint64_t shared_log_end;      // The last index in this node's log.
