@@ -2,6 +2,7 @@
 import base64
 import hashlib
 import json
+import os
 from pathlib import Path
 
 import pika
@@ -22,7 +23,9 @@ ALGORITHM = "rabbit_password_hashing_pbkdf2_sha256"
 def node():
     conf = (f"password_hashing_module = {ALGORITHM}\nloopback_users = none\n"
             "default_users.app.vhost_pattern = ^shop$\ndefault_users.app.password = guest\n")
-    with Cluster(1, conf, env={"WARREN_PROTOCOLS": "mqtt stomp"}) as running:
+    # OpenSSL allocates in every iteration, and a large quarantine makes that slower. A login has only 10 s.
+    asan = f"{os.environ.get('ASAN_OPTIONS', '')}:quarantine_size_mb=8"
+    with Cluster(1, conf, env={"WARREN_PROTOCOLS": "mqtt stomp", "ASAN_OPTIONS": asan}) as running:
         yield running
 
 

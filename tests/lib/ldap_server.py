@@ -27,6 +27,7 @@ database mdb
 suffix {base}
 directory {directory}
 dbnosync
+index objectClass,member eq
 access to attrs=userPassword by * auth
 access to dn.subtree="ou=groups,{base}" by users read
 access to * by * read
@@ -119,7 +120,7 @@ class LdapServer:
 
         with open(self.log_path, "a") as log:
             command = ["/usr/sbin/slapd", "-f", self.conf_path, "-h", self.urls, "-d", "stats"]
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
         wait_until(listens, "slapd to listen")
         return self
 

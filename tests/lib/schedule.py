@@ -10,7 +10,7 @@ SHORT_LIMIT_S = 180
 LONG_LIMIT_S = 900
 # These fill the processors and the disk, so they take turns on one worker.
 HEAVY = ("test_memory.py", "test_backlog.py", "test_compaction.py", "test_large.py", "test_many_queues.py",
-         "test_unacked.py", "test_flood.py", "test_stuck_consumers.py", "test_sim.py")
+         "test_unacked.py", "test_flood.py", "test_stuck_consumers.py", "test_sim.py", "test_pbkdf2.py")
 # These take longest. They start first, so that the run does not end with one of them.
 SLOW = ("test_chaos.py", "test_rolling_upgrade.py", "test_shovels.py", "test_federation.py",
         "test_disk_full.py", "test_partition.py", "test_force_boot.py", "test_join.py", "test_restarts.py",
