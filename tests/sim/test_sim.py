@@ -11,6 +11,8 @@ from commands import make_variable
 from warren import build, top
 
 IS_SANITIZED = "WARREN_SANITIZED" in os.environ
+# ThreadSanitizer takes many seconds for a seed of whole nodes, and can find no race between their coroutines.
+MANY_SEEDS = 20 if os.environ.get("WARREN_SANITIZED") == "10" else 100
 
 
 def simulate(*args):
@@ -84,13 +86,13 @@ def test_a_fault_patch_is_found(fault):
     run("tests/sim/sim_faults", "--build", build, fault)
 
 
-@pytest.mark.parametrize("first, seeds", [(1, 24), pytest.param(25, 200, marks=pytest.mark.long)])
+@pytest.mark.parametrize("first, seeds", [(1, 24), pytest.param(25, 2 * MANY_SEEDS, marks=pytest.mark.long)])
 def test_mqtt_scripts_have_no_violation(first, seeds):
     report = simulate("--scripts", "--first", first, "--seeds", seeds)
     assert report["node_seeds"] == seeds and report["crashes"] > 0
 
 
-@pytest.mark.parametrize("first, seeds", [(1, 12), pytest.param(13, 100, marks=pytest.mark.long)])
+@pytest.mark.parametrize("first, seeds", [(1, 12), pytest.param(13, MANY_SEEDS, marks=pytest.mark.long)])
 def test_a_standby_keeps_its_promise(first, seeds):
     report = simulate("--standby", "--first", first, "--seeds", seeds)
     assert report["forced_promotions"] > 0 and report["planned_promotions"] > 0
