@@ -7,6 +7,7 @@
 #undef _FORTIFY_SOURCE  // Its longjmp refuses to change stacks.
 #include "node/base/minmax.h"
 #include "tests/sim/node/parts.h"
+#include "tests/untracked.h"
 #include <errno.h>
 #include <setjmp.h>
 #include <sys/mman.h>
@@ -159,13 +160,7 @@ static void after_switch(void)
 }
 
 // ThreadSanitizer does not follow _longjmp. It would keep a frame for every call of to_scheduler and
-// to_thread. Clang records the frames even of a function whose accesses it does not check.
-#if defined(__clang__) && defined(__SANITIZE_THREAD__)
-#define UNTRACKED __attribute__((disable_sanitizer_instrumentation, noinline))
-#else
-#define UNTRACKED __attribute__((no_sanitize_thread))
-#endif
-
+// to_thread.
 UNTRACKED static _Noreturn void to_scheduler(void)
 {
     before_switch(NULL);

@@ -6,6 +6,7 @@
 #include "node/base/env.h"
 #include "node/base/log.h"
 #include "tests/unit/suite.h"
+#include "tests/untracked.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <glob.h>
@@ -21,7 +22,7 @@ static struct failures {
     uint32_t count, first, last;
 } failures;
 
-static bool fails(void)
+UNTRACKED static bool fails(void)
 {
     failures.count++;
     if (failures.count < failures.first || failures.count > failures.last) {
@@ -36,7 +37,8 @@ int open(const char *file, int oflag, ...)
     return fails() ? -1 : openat(AT_FDCWD, file, oflag, 0600);
 }
 
-int mkdir(const char *path, mode_t mode)
+// ThreadSanitizer calls this for the folder of its reports, before it can track anything.
+UNTRACKED int mkdir(const char *path, mode_t mode)
 {
     return fails() ? -1 : mkdirat(AT_FDCWD, path, mode);
 }
