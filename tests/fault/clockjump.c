@@ -11,6 +11,7 @@
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <sys/time.h>
 #include <time.h>
 #include <unistd.h>
@@ -34,7 +35,8 @@ __attribute__((constructor)) static void begin(void)
 int clock_gettime(clockid_t id, struct timespec *t)
 {
     if (!offset_ms) {
-        begin();  // Another library's constructor may read the clock before ours has run.
+        // Our constructor has not run yet. The caller may be a sanitizer's allocator, which it would enter again.
+        return (int)syscall(SYS_clock_gettime, id, t);
     }
     const int rc = real_clock_gettime(id, t);
     if (rc == 0 && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) {
