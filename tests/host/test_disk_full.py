@@ -86,7 +86,7 @@ def drain_and_go_on(c, p, full, consumer_at, queue, more=500, give_room=None):
     """Consumes everything, with acks, while publishers are blocked; then publishing goes on by itself, or when room is given."""
     k = Consumer(c, consumer_at, queue)
     k.start()
-    wait_until(lambda: set(p.confirmed) <= {n for _, n, _ in k.got}, details=lambda: f"{len(k.got)} of {len(p.confirmed)} consumed during the alarm")
+    k.wait_for(p.confirmed)
     if give_room: give_room()
     wait_until(lambda: p.told[-1:] != ["low on disk"] or p.error, details=lambda: f"still blocked after everything was consumed: {p.told}, {alarms(c, 'n1')}; room: {[room(c, n) for n in full]} MB")
     p.paused = False
