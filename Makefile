@@ -151,4 +151,7 @@ clean:
 	[ ! -d $(B) ] || find $(B)/ -mindepth 1 -maxdepth 1 ! -name local-cluster ! -name '.*' -exec rm -rf {} +
 	@rmdir $(B) 2>/dev/null || true
 
--include $(shell find $(B)/obj $(B)/tests -name '*.d' 2>/dev/null)
+# Without the empty rule, every run of make spends seconds looking for a way to remake these files.
+DEPENDENCY_FILES := $(shell find $(B)/obj $(B)/tests -name '*.d' 2>/dev/null)
+$(DEPENDENCY_FILES): ;
+-include $(DEPENDENCY_FILES)
