@@ -2,7 +2,6 @@
 import base64
 import hashlib
 import json
-import os
 from pathlib import Path
 
 import pika
@@ -10,6 +9,7 @@ import pytest
 
 import amqp10_client
 import stomp_raw
+from asan import SMALL_QUARANTINE, asan_environment
 from doctor import all_findings
 from http_api import Api
 from mqtt_raw import Mqtt
@@ -24,8 +24,8 @@ def node():
     conf = (f"password_hashing_module = {ALGORITHM}\nloopback_users = none\n"
             "default_users.app.vhost_pattern = ^shop$\ndefault_users.app.password = guest\n")
     # OpenSSL allocates in every iteration, and a large quarantine makes that slower. A login has only 10 s.
-    asan = f"{os.environ.get('ASAN_OPTIONS', '')}:quarantine_size_mb=8"
-    with Cluster(1, conf, env={"WARREN_PROTOCOLS": "mqtt stomp", "ASAN_OPTIONS": asan}) as running:
+    asan = asan_environment(SMALL_QUARANTINE)
+    with Cluster(1, conf, env={"WARREN_PROTOCOLS": "mqtt stomp", **asan}) as running:
         yield running
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import pika
 import pytest
 
+from asan import SMALL_QUARANTINE, asan_environment
 from http_api import Api
 from waiting import wait_until
 from warren import Cluster
@@ -31,7 +32,7 @@ def node():
     """Each test has a new node, since memory that an earlier one has freed would hide its growth."""
     cap = {"WARREN_WRAP": f"prlimit --data={512 * MIB}"}
     if IS_SANITIZED:  # The freed memory that it keeps would raise the alarm.
-        cap = {"ASAN_OPTIONS": f"{os.environ.get('ASAN_OPTIONS', '')}:quarantine_size_mb=8"}
+        cap = asan_environment(SMALL_QUARANTINE)
     with Cluster(1, conf="vm_memory_high_watermark.absolute = 300MB\n", env=cap) as running:
         Api(running).put("users/nobody", {"password": "p", "tags": "management"})
         yield running

@@ -5,6 +5,7 @@ import re
 import time
 
 import pytest
+from asan import SMALL_QUARANTINE, asan_environment
 from flood import (IS_SANITIZED, MB, Flooder, PeakMemory, assert_all_in_order, capped_cluster,
                    declare_fanout, expect, flood, login, message_frames, take)
 from metrics import Scrape
@@ -122,7 +123,7 @@ def test_a_commit_is_copied_only_as_memory_allows(node):
 @pytest.fixture
 def small_node():
     """Its watermark is not raised for sanitizers, so they must give freed memory back."""
-    env = {"ASAN_OPTIONS": f"{os.environ.get('ASAN_OPTIONS', '')}:quarantine_size_mb=8"}
+    env = asan_environment(SMALL_QUARANTINE)
     with (Cluster(1, "vm_memory_high_watermark.absolute = 150MB\n", env) if IS_SANITIZED
           else capped_cluster(1, watermark_mb=150)) as cluster:
         yield cluster

@@ -1,8 +1,7 @@
 """A node gives memory that it has freed back to the system, also if it never becomes idle."""
-import os
-
 import pytest
 
+from asan import asan_environment
 from load import MB, Load, wrong_with
 from waiting import wait_until
 from warren import Cluster
@@ -28,7 +27,7 @@ def memory_used(cluster):
 
 @pytest.mark.timeout(600)
 def test_a_busy_node_gives_back_the_memory_of_a_deleted_backlog():
-    env = {"ASAN_OPTIONS": f"{os.environ.get('ASAN_OPTIONS', '')}:{ASAN_RETURNS_MEMORY}"}
+    env = asan_environment(ASAN_RETURNS_MEMORY)
     with Cluster(1, conf="warren.workers = 1\n", env=env) as cluster:
         steady = Load(publish_port=cluster.port("n1"), queue="steady", rate=20, seconds=600)
         try:
