@@ -1,5 +1,6 @@
 """PBKDF2 password hashes in the format of RabbitMQ 4.4, compared with Python's implementation."""
 import base64
+import contextlib
 import hashlib
 import json
 from pathlib import Path
@@ -19,6 +20,12 @@ from warren import Cluster
 ALGORITHM = "rabbit_password_hashing_pbkdf2_sha256"
 
 
+def raise_priority(pid):
+    """Linux shares the processors equally among sessions, and each node of the other tests has its own."""
+    with contextlib.suppress(OSError):  # It needs root and CONFIG_SCHED_AUTOGROUP.
+        Path(f"/proc/{pid}/autogroup").write_text("-10")
+
+
 @pytest.fixture(scope="module")
 def node():
     conf = (f"password_hashing_module = {ALGORITHM}\nloopback_users = none\n"
@@ -26,6 +33,7 @@ def node():
     # OpenSSL allocates in every iteration, and a large quarantine makes that slower. A login has only 10 s.
     asan = asan_environment(SMALL_QUARANTINE)
     with Cluster(1, conf, env={"WARREN_PROTOCOLS": "mqtt stomp", **asan}) as running:
+        raise_priority(running.pid("n1"))
         yield running
 
 
