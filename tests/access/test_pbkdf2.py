@@ -1,6 +1,5 @@
 """PBKDF2 password hashes in the format of RabbitMQ 4.4, compared with Python's implementation."""
 import base64
-import contextlib
 import hashlib
 import json
 from pathlib import Path
@@ -14,16 +13,11 @@ from asan import SMALL_QUARANTINE, asan_environment
 from doctor import all_findings
 from http_api import Api
 from mqtt_raw import Mqtt
+from priority import raise_priority
 from stream_client import StreamClient
 from warren import Cluster
 
 ALGORITHM = "rabbit_password_hashing_pbkdf2_sha256"
-
-
-def raise_priority(pid):
-    """Linux shares the processors equally among sessions, and each node of the other tests has its own."""
-    with contextlib.suppress(OSError):  # It needs root and CONFIG_SCHED_AUTOGROUP.
-        Path(f"/proc/{pid}/autogroup").write_text("-10")
 
 
 @pytest.fixture(scope="module")

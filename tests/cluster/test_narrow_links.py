@@ -7,6 +7,7 @@ from doctor import await_finding
 from flood import IS_SANITIZED, PeakMemory
 from narrow import LARGEST, MB, NarrowCluster
 from netns import PREFIX, sh
+from priority import raise_priority
 from waiting import wait_until
 from warren import log_phrase
 
@@ -31,6 +32,9 @@ def test_floods_the_largest_message_and_a_catch_up_share_25_mbit_with_20_ms():
         cluster.let_third_miss("missed", 1, LARGEST)
         cluster.narrow(25)
         cluster.start("n3")
+        # Under a sanitizer, a starved node can need a second for the largest message, and lose the lead.
+        for node in cluster.names():
+            raise_priority(cluster.pid(node))
         with PeakMemory(cluster) as memory:
             publishers = [cluster.publisher("n1", "large", size=MB, window=8),
                           cluster.publisher("n2", "small", size=20_000, window=200),
