@@ -175,7 +175,10 @@ class Chaos:
         self.log(f"usable after confirm {p['confirm_s']:.2f} s, get {p['get_s']:.2f} s, clients {p['clients_s']:.2f} s")
         stuck = self.flows.await_progress()
         self.log(f"links and MQTT clients {'stuck: ' + str(stuck) if stuck else 'move'} after {time.monotonic() - healed:.2f} s")
-        if stuck: self.wrong["flows"].append(f"round {number} ({', '.join(kinds)}): {stuck}")
+        if stuck:
+            self.wrong["flows"].append(f"round {number} ({', '.join(kinds)}): {stuck}")
+            for text in self.flows.describe():
+                self.log(text)
         if self.wiped and not c.ended: self.await_filled()
         self.wiped = None  # Until then no other is wiped: two of three that lost their memory lose messages by right.
         s = self.ledger.status()

@@ -30,14 +30,14 @@ class Flow:
         self.flows, self.name = flows, name
         self.sent, self.confirmed, self.received, self.invented = 0, set(), [], []
         self.is_publishing = self.is_receiving = True
-        self.last_ends = {}
+        self.nodes, self.last_ends = {}, {}
         self.threads = [threading.Thread(target=self.serve, args=work, daemon=True)
                         for work in ((publish, "is_publishing"), (receive, "is_receiving"))]
 
     def serve(self, work, flag):
         rng = random.Random(f"{self.flows.seed} {self.name} {flag}")
         while getattr(self, flag):
-            node = rng.choice(self.flows.cluster.names())
+            node = self.nodes[flag] = rng.choice(self.flows.cluster.names())
             try:
                 work(self, node)
             except ENDS as error:
@@ -217,8 +217,20 @@ class Flows:
         """Waits until each flow has moved a message that is published from now on. Describes the others."""
         marks = {flow: flow.sent for flow in self.flows}
         late = self.await_all(lambda flow: any(number > marks[flow] for number in flow.received[-100:]))
-        stuck = [f"{flow.name}: {flow.sent - marks[flow]} sent since, {flow.last_ends}" for flow in late]
+        stuck = [f"{flow.name}: sent {marks[flow] + 1} to {flow.sent}, last received {flow.received[-1:]}, "
+                 f"on {flow.nodes}, after {flow.last_ends}" for flow in late]
         return stuck + self.links() if stuck and not self.cluster.ended else stuck
+
+    def describe(self):
+        """Yields the state of the links and queues, which shows where a stuck flow's messages are."""
+        commands = [("shovel_status",), ("list_connections", "name", "node", "vhost", "state")]
+        for vhost in (ORIGIN, EDGE):
+            commands += [("list_consumers", "-p", vhost),
+                         ("list_queues", "-p", vhost, "name", "messages_ready", "messages_unacknowledged")]
+        commands += [("quorum_status", "-p", vhost, name) for vhost, name in self.queues]
+        for command in commands:
+            answer = self.cluster.ctl("n1", *command, "--formatter", "json", check=False)
+            yield f"{' '.join(command)}: {answer.stdout}{answer.stderr}"
 
     def stop(self):
         """Waits for all that was confirmed, and returns the books of each flow."""
