@@ -507,8 +507,8 @@ void queue_lanes_reset(struct queue_lanes *l, uint32_t node)
         lane->out.len = 0;
     }
     carrier_reset(&l->carrier, node, 0);
-    // One worker says it for all.
-    if (l->worker == 0 && (!l->net->level || l->net->level(l->net, node) >= NET_LEVEL_SESSION_NEW)) {
+    // Each worker says it, because each has a connection of its own, which can be replaced alone.
+    if (!l->net->level || l->net->level(l->net, node) >= NET_LEVEL_SESSION_NEW) {
         struct batch *b = batch_take(l);
         b->type = FRAME_SESSION_NEW;
         carrier_send(carrier_link(&l->carrier, node), &b->packet);

@@ -118,6 +118,37 @@ static void add_shovel(struct run *run)
     add_client(run, choose_publisher(run, route, NULL));
 }
 
+static void on_drain_due(struct sim *s, void *arg, uint64_t unused)
+{
+    (void)s;
+    (void)unused;
+    struct world *w = ((struct run *)arg)->world;
+    const uint32_t node = world_queue_leader(w, FAR_VHOST, "outbox0");
+    if (node != 0 && world_inject(w, WORLD_MAINTENANCE, node, 0, 3 * SIM_S)) {
+        world_stall_connection(w, node, node % 3 + 1);
+        world_stall_connection(w, node, (node + 1) % 3 + 1);
+    }
+}
+
+static void drain_soon(struct run *run)
+{
+    sim_at(run->sim, run_between(run, SIM_S, 2 * SIM_S), on_drain_due, run, 0);
+}
+
+// A node gives up its queues while one worker's connections stall, so idle consumers miss the notice.
+static void add_lost_notices(struct run *run)
+{
+    world_set_nodes_count(run->world, 3);
+    world_configure(run->world, "warren.workers = 2");
+    workload_forbid_faults(run);
+    run->operator_actions = 0;
+    run->load_ns = 7 * SIM_S;
+    run->on_load = drain_soon;
+    for (int i = 0; i < 3; i++) {
+        add_shovel(run);
+    }
+}
+
 // ---- federation ----
 
 // Returns whether the link can lose messages.
@@ -251,6 +282,10 @@ void workload_links(struct run *run)
     enum { FLOWS_COUNT = sizeof(FLOWS) / sizeof(FLOWS[0]) };
     if (run_chance(run, 10)) {
         add_late_former_owner(run);
+        return;
+    }
+    if (run_chance(run, 4)) {
+        add_lost_notices(run);
         return;
     }
     const uint32_t first = run_pick(run, FLOWS_COUNT), second = run_pick(run, FLOWS_COUNT);

@@ -367,6 +367,26 @@ void world_break_link_for_good(struct world *w, uint32_t node, uint32_t other)
     }
 }
 
+void world_stall_connection(struct world *w, uint32_t node, uint32_t other)
+{
+    struct tcp_socket *newest[2] = {0};
+    list_each(item, &machine_of(w, node)->sockets)
+    {
+        struct tcp_socket *s = list_entry(item, struct tcp_socket, link);
+        const bool is_to_peer = s->remote == machine_of(w, other) && s->user_timeout_ns != 0;
+        if (is_to_peer && s->is_dialled && s->state == TCP_OPEN) {
+            newest[1] = newest[0];
+            newest[0] = s;
+        }
+    }
+    struct tcp_socket *chosen = newest[sim_chance(&w->sim, 4)];
+    if (chosen) {
+        sim_log(&w->sim, "fault: a connection from node %u to node %u loses all packets", node, other);
+        world_count(w, "stalled_connections", 1);
+        chosen->is_muted = true;
+    }
+}
+
 void world_lose_large_packets_for_good(struct world *w, uint32_t node, uint32_t other)
 {
     // The nodes find out only with their next padded heartbeat, so the fault counts for that second.

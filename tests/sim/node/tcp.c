@@ -147,7 +147,7 @@ static bool is_reachable(const struct tcp_socket *from)
     if (!from->remote) {
         return from->peer->owner != TCP_VANISHED;
     }
-    return from->remote->state != MACHINE_OFF && !is_cut(from);
+    return from->remote->state != MACHINE_OFF && !is_cut(from) && !from->is_muted;
 }
 
 static uint64_t draw_delay(const struct tcp_socket *s)

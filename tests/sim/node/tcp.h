@@ -46,6 +46,7 @@ struct tcp_socket {
     struct tcp_bytes in, out;
     int error;        // Not yet reported.
     bool is_dialled;  // This end has opened the connection.
+    bool is_muted;    // All that it sends is lost.
     bool is_whole;    // Its bytes never arrive in pieces.
     bool is_shut, is_fin_sent, is_fin_received;
     bool resets_at_close;      // SO_LINGER with no time.

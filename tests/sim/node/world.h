@@ -140,6 +140,9 @@ void world_reject_at_cuts(struct world *w);
 // the third node is expected to bridge it.
 void world_break_link_for_good(struct world *w, uint32_t node, uint32_t other);
 void world_lose_large_packets_for_good(struct world *w, uint32_t node, uint32_t other);  // Likewise.
+// One of the two newest connections from `node` to `other` loses all packets until it times out. On nodes
+// with two workers those are the second worker's own. It counts as no fault.
+void world_stall_connection(struct world *w, uint32_t node, uint32_t other);
 
 // What lies between two nodes. Each direction has its own bandwidth and queue, which all connections share.
 struct world_link {

@@ -440,6 +440,7 @@ END_TEST
 
 START_TEST(a_new_connection_says_so_once_also_when_it_is_full_at_first_or_breaks_at_once)
 {
+    sides[0].lanes.worker = sides[0].lanes.carrier.worker = (uint32_t)_i;
     queue_lanes_reset(&sides[0].lanes, 2);
     sides[0].is_cut = true;
     turn(0);
@@ -510,7 +511,7 @@ int main(void)
     TCase *t = tcase_create("queue_lane");
     tcase_set_timeout(t, 60);
     tcase_add_checked_fixture(t, setup, teardown);
-    tcase_add_test(t, a_new_connection_says_so_once_also_when_it_is_full_at_first_or_breaks_at_once);
+    tcase_add_loop_test(t, a_new_connection_says_so_once_also_when_it_is_full_at_first_or_breaks_at_once, 0, 2);
     tcase_add_test(t, a_large_item_of_one_session_holds_up_what_is_small_of_no_other);
     tcase_add_test(t, what_a_session_says_behind_its_large_item_arrives_behind_it);
     tcase_add_test(t, parts_go_ahead_of_what_was_taken_by_half_a_megabyte_at_most);
