@@ -228,6 +228,7 @@ class Work:
             channel.declare("unused-stream", stream)
             channel.declare("log", stream)
             channel.declare("trimmed", stream | {"x-max-length-bytes": 10000})
+            self.rabbitmq.save_stream_coordinator()
 
     def declare(self, channel, queue):
         arguments = self.some({"x-max-priority": self.random.choice([1, 3, 10]), "x-max-length": 1000000})

@@ -161,6 +161,12 @@ class RabbitMQ:
                    {ok, _, _} = ra:members(Server, 60000) end
              || Q <- rabbit_amqqueue:list(), amqqueue:get_type(Q) =:= rabbit_quorum_queue].""")
 
+    def save_stream_coordinator(self):
+        """RabbitMQ writes its coordinator's name to disk late. After an earlier kill it serves no stream."""
+        self.rabbitmqctl("eval", """
+            [_ | _] = [ok = dets:sync(Table) || Table <- dets:all(),
+                       string:find(dets:info(Table, filename), "/coordination/") =/= nomatch].""")
+
     def rabbitmqctl(self, *words: str) -> str:
         done = subprocess.run([*self.wrap, "rabbitmqctl", *words], env=self.env, capture_output=True,
                               text=True)
