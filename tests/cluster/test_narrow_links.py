@@ -33,8 +33,9 @@ def test_floods_the_largest_message_and_a_catch_up_share_25_mbit_with_20_ms():
         cluster.narrow(25)
         cluster.start("n3")
         # Under a sanitizer, a starved node can need a second for the largest message, and lose the lead.
-        for node in cluster.names():
-            raise_priority(cluster.pid(node))
+        if IS_SANITIZED:
+            for node in cluster.names():
+                raise_priority(cluster.pid(node))
         with PeakMemory(cluster) as memory:
             publishers = [cluster.publisher("n1", "large", size=MB, window=8),
                           cluster.publisher("n2", "small", size=20_000, window=200),

@@ -7,6 +7,7 @@ import contextlib, ctypes, os, shutil, signal, subprocess
 
 import pytest
 
+from crashes import failed_assertions
 from waiting import wait_until
 from warren import CONNECTION_LIMITS, Cluster, build, pika, with_workers
 
@@ -147,6 +148,8 @@ class NetCluster(Cluster):
     def __exit__(self, kind, value, tb):
         with self.stack:
             if kind: print(self.log_ends())
+            crashes = failed_assertions(*(f"{self.root}/{node}.log" for node in self.names()))
+            assert not crashes, crashes
 
     def pid(self, node):
         # "ip netns exec" replaces itself by the server.
