@@ -486,6 +486,12 @@ static void pools_free(struct host *h)
 void host_rest(struct host *h)
 {
     h->rest_until = host_now(h) + HOST_REST_NS;
+    h->rest_turns = STORE_IDLE_TURNS;
+}
+
+bool host_has_rested(const struct host *h)
+{
+    return h->rest_turns == 0 || h->is_failed;
 }
 
 uint64_t host_turn(struct host *h)
@@ -514,7 +520,10 @@ uint64_t host_turn(struct host *h)
     }
     notes_collect(h, &notes, &large_notes);
     h->wrote_at = list_is_empty(&notes) && list_is_empty(&large_notes) ? h->wrote_at : h->now;
-    const bool is_idle = h->now >= h->wrote_at + HOST_IDLE_NS || h->now < h->rest_until;
+    const bool is_idle = h->now >= h->wrote_at + HOST_IDLE_NS || h->now < h->rest_until || h->rest_turns > 0;
+    if (h->rest_turns > 0) {
+        h->rest_turns--;
+    }
     if (is_idle) {
         pools_free(h);
     }
@@ -526,7 +535,7 @@ uint64_t host_turn(struct host *h)
     garbage_free(h);
 
     const uint64_t tidy_due = store_worker_tidy(h->store, h->now);
-    is_more = is_more || h->has_new_transfers || host_snapshot_has_place(h);
+    is_more = is_more || h->rest_turns > 0 || h->has_new_transfers || host_snapshot_has_place(h);
     const uint64_t due = next_due(h, is_more, snapshots_due < tidy_due ? snapshots_due : tidy_due);
     h->is_now_known = false;
     return slow_due < due ? slow_due : due;

@@ -173,6 +173,8 @@ bool host_is_failed(const struct host *h);
 // durable is on disk only, what was kept for use again goes. The next turn begins with it.
 #define HOST_REST_NS (100 * 1000000ull)
 void host_rest(struct host *h);
+// Whether the host has had the turns that free that memory, or has failed. host_turn asks for them at once.
+bool host_has_rested(const struct host *h);
 
 struct host_metrics {
     uint64_t groups, asleep, leaders, proposals, applied, elections, appends_sent, entries_sent, cold_reads, malformed;

@@ -370,6 +370,7 @@ struct host {
     uint32_t campaigns;       // Groups with GROUP_CAMPAIGNS.
     uint64_t wrote_at;        // When anything was last handed to the WAL.
     uint64_t rest_until;      // host_rest.
+    uint32_t rest_turns;      // The rest lasts for so many more turns, however late they come.
     uint64_t campaign_next;   // When the next one that has to wait may ask again.
 
     struct list note_pool;

@@ -179,6 +179,8 @@ bool store_worker_is_durable(const struct store_worker *w);  // Everything meant
 // Whether the worker writes nothing for the time being: then entries on disk leave memory even below the
 // budget, and 100,000 idle queues do not share 32 MiB of what was said at their declaration.
 void store_worker_idle(struct store_worker *w, bool is_idle);
+// An idle worker needs so many turns to free a durable chunk: one spares it, one evicts it and one frees it.
+enum { STORE_IDLE_TURNS = 3 };
 uint64_t store_worker_memory(const struct store_worker *w);       // Bytes of chunks now.
 // Over budget and nothing can be evicted: take no proposals.
 bool store_worker_is_over_budget(const struct store_worker *w);

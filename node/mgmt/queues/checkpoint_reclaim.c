@@ -253,11 +253,18 @@ static void reclaimed(void *arg)
     free(m);
 }
 
+static void wait_for_rest(void *arg);
+
 static void trim(void *arg)
 {
     struct reclaim *m = arg;
+    const struct mgmt_config *c = &m->mgmt->config;
+    if (!host_has_rested(c->host_of(c->ctx, m->worker))) {
+        c->post(c->ctx, 0, wait_for_rest, m);
+        return;
+    }
     mem_trim();
-    m->mgmt->config.post(m->mgmt->config.ctx, 0, reclaimed, m);
+    c->post(c->ctx, 0, reclaimed, m);
 }
 
 static void rested(void *arg)

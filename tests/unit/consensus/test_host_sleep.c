@@ -453,6 +453,28 @@ START_TEST(a_host_told_to_rest_gives_its_memory_back_while_it_goes_on_writing)
 }
 END_TEST
 
+// The worker runs only when it asks to. The second time, its thread first gets no CPU for a while.
+START_TEST(a_host_told_to_rest_frees_its_memory_without_any_other_event)
+{
+    start();
+    for (int i = 0; i < 300; i++) {
+        ck_assert_int_eq(propose(1, 0, 10000), RC_OK);
+        run_ms(1);
+    }
+    run_ms(500);
+    struct host *follower = s->nodes[1].host;
+    ck_assert_uint_gt(store_worker_memory(follower->store), 0);
+    host_rest(follower);
+    s->now += (uint64_t)_i * 2 * HOST_REST_NS;
+    ck_assert(!host_has_rested(follower));
+    for (int turns = 0; host_turn(follower) <= s->now; turns++) {
+        ck_assert_int_lt(turns, 10);
+    }
+    ck_assert(host_has_rested(follower));
+    ck_assert_uint_eq(store_worker_memory(follower->store), 0);
+}
+END_TEST
+
 int main(void)
 {
     Suite *suite = suite_create("host_sleep");
@@ -474,6 +496,7 @@ int main(void)
     tcase_add_test(t, a_group_removed_while_it_sleeps_leaves_nothing);
     tcase_add_test(t, a_snapshot_that_is_asked_for_is_taken_however_little_it_saves_and_wakes_who_sleeps);
     tcase_add_test(t, a_host_told_to_rest_gives_its_memory_back_while_it_goes_on_writing);
+    tcase_add_loop_test(t, a_host_told_to_rest_frees_its_memory_without_any_other_event, 0, 2);
     suite_add_tcase(suite, t);
     SRunner *r = srunner_create(suite);
     srunner_run_all(r, CK_NORMAL);
