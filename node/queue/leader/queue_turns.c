@@ -154,7 +154,8 @@ static bool lane_admits(struct queue_server_consumer *c, uint64_t number, uint64
     if (v->lane->node == v->lane->lanes->node) {
         return true;
     }
-    if (!queue_lane_run_admits(v->lane, v->replica->group, v->id, &c->turn.lane_wait, on_lane)) {
+    if (!queue_lane_run_admits(v->lane, QUEUE_ITEM_DELIVER, v->replica->group, v->id, &c->turn.lane_wait,
+                               on_lane)) {
         return false;
     }
     if (is_last && queue_lane_lets_pass(v->lane, bytes)) {

@@ -10,7 +10,7 @@
 enum {
     BATCH_BYTES = LIMIT_FRAME_BYTES - 1024,  // Room for frame head and envelope.
     WAITING_BYTES_MAX = 2 << 20,  // A lane that has this much waiting takes no more.
-    RUN_BURSTS = 4,               // Deliveries wait while their session's run has so many left to send.
+    RUN_BURSTS = 4,               // Messages wait while their session's run has so many left to send.
     FREE_BATCHES = 32,
     FREE_BYTES_MAX = 2 << 20,  // Of all batches that are kept for reuse.
 };
@@ -29,7 +29,7 @@ struct run {
     struct queue_session_id session;
     bool is_up;
     struct queue_lane *lane;
-    struct budget_line line;  // The session's consumers that wait for it to get shorter.
+    struct budget_line line;  // The session, or its consumers, while they wait for it to get shorter.
     struct list awaited;      // In queue_lanes.awaited_runs while the line may have waiters.
 };
 
@@ -256,12 +256,12 @@ static bool run_is_long(const struct run *r)
     return unsent >= RUN_BURSTS * queue_lane_burst(r->lane);
 }
 
-bool queue_lane_run_admits(struct queue_lane *lane, uint64_t group, struct queue_session_id session,
-                           struct budget_waiter *w, budget_wake_fn *wake)
+bool queue_lane_run_admits(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
+                           struct queue_session_id session, struct budget_waiter *w, budget_wake_fn *wake)
 {
-    const struct queue_item_wire down = {
-        .type = QUEUE_ITEM_DELIVER, .group = group, .counter = session.counter, .node = session.node};
-    struct run *r = run_of(lane, &down);
+    const struct queue_item_wire item = {
+        .type = (uint8_t)type, .group = group, .counter = session.counter, .node = session.node};
+    struct run *r = run_of(lane, &item);
     if (!r || (budget_line_is_empty(&r->line) && !run_is_long(r))) {
         return true;
     }

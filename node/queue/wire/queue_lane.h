@@ -29,7 +29,7 @@ struct queue_lanes {
     struct list used;       // The lanes in which an item was begun since the last flush.
     struct carrier carrier;
     struct list crowded;    // The lanes at which somebody waits, or has just waited.
-    struct list awaited_runs;  // The runs behind which deliveries wait.
+    struct list awaited_runs;  // The runs behind which messages wait.
     struct list free;       // Batches for reuse.
     uint32_t free_count;
     size_t free_bytes;
@@ -68,10 +68,10 @@ struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t 
 bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_type type, uint64_t group,
                       struct queue_session_id session);
 size_t queue_lane_burst(const struct queue_lane *lane);  // What it carries in about 10 ms.
-// Whether so little of the session's deliveries is unsent that more may follow. The leader's answers travel behind
-// them. If not, `w` waits for that, and then in the lane's line.
-bool queue_lane_run_admits(struct queue_lane *lane, uint64_t group, struct queue_session_id session,
-                           struct budget_waiter *w, budget_wake_fn *wake);
+// Whether so little of the session's deliveries or publishes is unsent that more may follow. Its answers or
+// acknowledgements travel behind them. If not, `w` waits for that, and then in the lane's line.
+bool queue_lane_run_admits(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
+                           struct queue_session_id session, struct budget_waiter *w, budget_wake_fn *wake);
 // An item: begin, append its body to lane->out, end.
 size_t queue_lane_begin(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
                         struct queue_session_id session, uint32_t attach);
