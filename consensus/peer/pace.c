@@ -3,7 +3,6 @@
 // Otherwise the burst itself may be the limit, and it grows.
 #include "consensus/peer/pace.h"
 #include "consensus/host/net.h"
-#include "node/base/limits.h"
 #include "node/base/minmax.h"
 #include <linux/sockios.h>
 #include <netinet/in.h>
@@ -11,6 +10,11 @@
 #include <sys/ioctl.h>
 
 enum {
+    // Several bursts are queued before the first measurement, and cannot be taken back on a narrow link. A
+    // busy wide link outgrows this in one period.
+    FIRST_BURST = 64 << 10,
+    // A bridge's burst sets a TCP window, and a small one would cost an occasional large message round trips.
+    FIRST_BRIDGE_BURST = 256 << 10,
     BURST_MS = 10,
     PERIOD_MS = 50,
     WINDOW_BURSTS = 4,
@@ -19,7 +23,12 @@ enum {
 
 void pace_init(struct pace *p, uint64_t taken)
 {
-    *p = (struct pace){.burst = LIMIT_FRAME_BYTES, .sent = taken};
+    *p = (struct pace){.burst = FIRST_BURST, .sent = taken};
+}
+
+void pace_init_bridge(struct pace *p)
+{
+    *p = (struct pace){.burst = FIRST_BRIDGE_BURST};
 }
 
 size_t pace_unsent(int fd)

@@ -15,6 +15,7 @@ struct pace {
 };
 
 void pace_init(struct pace *p, uint64_t taken);
+void pace_init_bridge(struct pace *p);
 void pace_measure(struct pace *p, const struct output *o, int fd, uint64_t now_ms);  // Before each write.
 // The same without an output. The socket has taken `taken` bytes in all, and has refused these before if
 // `is_leftover`.

@@ -222,7 +222,7 @@ static void on_poll(uv_poll_t *handle, int status, int events)
 static void init_end(struct tunnel *t, struct tunnel_end *e, int fd)
 {
     e->tunnel = t;
-    pace_init(&e->pace, 0);
+    pace_init_bridge(&e->pace);
     transport_init_plain(&e->transport, fd);
     const int rc = uv_poll_init(t->net->loop, &e->poll, fd);
     assert(rc == 0);

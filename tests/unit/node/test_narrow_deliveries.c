@@ -127,6 +127,7 @@ START_TEST(deliveries_and_publishes_share_a_full_link)
 END_TEST
 
 enum { THIN_BYTES_PER_S = 500 * KB };
+static const uint8_t COMMIT_OK[] = {0, 0, 0, 4, 0, 90, 0, 21};
 
 static void thin_link(void)
 {
@@ -139,7 +140,6 @@ static void thin_link(void)
 // The answer travels behind the session's deliveries, whose credit would fill this link for two seconds.
 START_TEST(a_commit_is_not_answered_behind_all_that_its_consumer_has_credit_for)
 {
-    static const uint8_t COMMIT_OK[] = {0, 0, 0, 4, 0, 90, 0, 21};
     const size_t bytes = _i / 2 == 0 ? 5 * KB : 60 * KB;
     begin("");
     struct peer *p = fill(&WAYS[_i % 2], 0, bytes, 6 * MB / bytes).peer;
@@ -156,6 +156,30 @@ START_TEST(a_commit_is_not_answered_behind_all_that_its_consumer_has_credit_for)
         ck_assert(peer_has_received(p, span_of(COMMIT_OK, sizeof(COMMIT_OK))));
         ck_assert_uint_gt(p->received.len, THIN_BYTES_PER_S * 2 / 3);
     }
+    fixture_end();
+}
+END_TEST
+
+// Nothing has filled the connection before, so its rate is unknown.
+START_TEST(the_first_commit_is_not_answered_behind_what_a_wide_link_would_carry)
+{
+    const size_t bytes = _i / 2 == 0 ? 5 * KB : 60 * KB;
+    begin("");
+    struct peer *p = fill(&WAYS[_i % 2], 0, 100, 1).peer;
+    thin_link();
+    amqp_send_tx_select(&p->out, 1, &(struct amqp_tx_select){});
+    way_consume(&WAYS[_i % 2], p, "q0");
+    wait_ms(100);
+    flood_add(LEADER, "q0", bytes, 120 * KB / bytes, 2 * MB / bytes);
+    for (const uint64_t end = now_ms() + 2000; p->received.len < 60 * KB; floods_run(5)) {
+        ck_assert_uint_lt(now_ms(), end);
+    }
+    floods_run(20);  // The first grant of credit goes ahead of the commit.
+    amqp_send_basic_ack(&p->out, 1, &(struct amqp_basic_ack){.delivery_tag = 1});
+    amqp_send_tx_commit(&p->out, 1, &(struct amqp_tx_commit){});
+    peer_flush(p);
+    wait_ms(1000);
+    ck_assert(peer_has_received(p, span_of(COMMIT_OK, sizeof(COMMIT_OK))));
     fixture_end();
 }
 END_TEST
@@ -195,6 +219,7 @@ int main(void)
     tcase_add_test(t, an_ordinary_delivery_crosses_the_link_without_asking_first);
     tcase_add_loop_test(t, deliveries_and_publishes_share_a_full_link, 0, 4);
     tcase_add_loop_test(t, a_commit_is_not_answered_behind_all_that_its_consumer_has_credit_for, 0, 4);
+    tcase_add_loop_test(t, the_first_commit_is_not_answered_behind_what_a_wide_link_would_carry, 0, 4);
     tcase_add_test(t, the_consumers_of_one_session_take_short_turns_at_a_thin_link);
     return suite_run("narrow_deliveries", t);
 }
