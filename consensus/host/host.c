@@ -466,34 +466,6 @@ static uint64_t next_due(struct host *h, bool is_more, uint64_t snapshots_due)
     return due > h->now ? due : h->now;
 }
 
-// What was kept for use again. Where a storm left much of it, each piece holds a page of memory.
-static void pools_free(struct host *h)
-{
-    while (!list_is_empty(&h->note_pool)) {
-        free(list_entry(list_pop(&h->note_pool), struct note, base.link));
-    }
-    while (!list_is_empty(&h->work_pool)) {
-        free(list_entry(list_pop(&h->work_pool), struct group_work, dirty));
-    }
-    h->work_pool_count = 0;
-    while (h->gated_pool) {
-        struct gated *m = h->gated_pool;
-        h->gated_pool = m->next;
-        free(m);
-    }
-}
-
-void host_rest(struct host *h)
-{
-    h->rest_until = host_now(h) + HOST_REST_NS;
-    h->rest_turns = STORE_IDLE_TURNS;
-}
-
-bool host_has_rested(const struct host *h)
-{
-    return h->rest_turns == 0 || h->is_failed;
-}
-
 uint64_t host_turn(struct host *h)
 {
     h->is_now_known = false;
@@ -520,14 +492,7 @@ uint64_t host_turn(struct host *h)
     }
     notes_collect(h, &notes, &large_notes);
     h->wrote_at = list_is_empty(&notes) && list_is_empty(&large_notes) ? h->wrote_at : h->now;
-    const bool is_idle = h->now >= h->wrote_at + HOST_IDLE_NS || h->now < h->rest_until || h->rest_turns > 0;
-    if (h->rest_turns > 0) {
-        h->rest_turns--;
-    }
-    if (is_idle) {
-        pools_free(h);
-    }
-    store_worker_idle(h->store, is_idle);
+    host_idle_turn(h);
     store_worker_flush(h->store, &notes, &large_notes);
     assert(list_is_empty(&notes) && list_is_empty(&large_notes));
     h->hurry.has_ordinary = h->hurry.has_unhurried = h->hurry.is_asked = false;
@@ -776,7 +741,7 @@ void host_destroy(struct host *h)
     while (!list_is_empty(&h->peers)) {
         peer_destroy(h, list_entry(h->peers.next, struct peer, link));
     }
-    pools_free(h);
+    host_idle_free_pools(h);
     garbage_free(h);
     pb_arena_deinit(&h->arena);
     buf_deinit(&h->scratch);

@@ -569,6 +569,10 @@ bool host_slow_delays_campaign(struct group *g);  // Its timer is due. True: it 
 // That node is slow, and the group has a majority of quick voters.
 bool host_slow_is_avoided(const struct host *h, const struct consensus_status *st, uint32_t node_id);
 
+// host_idle.c
+void host_idle_turn(struct host *h);  // Once in each turn, before the store is flushed.
+void host_idle_free_pools(struct host *h);
+
 // host_hurry.c
 void host_hurry_submit(struct host *h, struct wal_submission *s);  // Sets s->is_unhurried.
 void host_hurry_done(struct host *h, const struct wal_submission *s);
