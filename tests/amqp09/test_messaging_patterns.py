@@ -9,6 +9,8 @@ import pytest
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.usefixtures("own_vhost")
+
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
