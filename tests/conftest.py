@@ -1,5 +1,4 @@
 """Fixtures that all process tests share."""
-import contextlib
 import os
 import shutil
 
@@ -7,7 +6,6 @@ import pytest
 
 import lone_node
 import sandbox
-from own_vhost import new_vhost
 from warren import Cluster
 
 pytest_plugins = ["schedule", "programs", "sample", "short_run", "sizes", "tally"]
@@ -34,16 +32,6 @@ def own_cluster():
     """Three nodes for one test alone."""
     with Cluster(3) as running:
         yield running
-
-
-@pytest.fixture
-def own_vhost(request):
-    """A new vhost on `single` and `cluster`. It replaces "/", so all tests of a file must use it."""
-    with contextlib.ExitStack() as stack:
-        for name in ("single", "cluster"):
-            if name in request.fixturenames:
-                stack.enter_context(new_vhost(request.getfixturevalue(name)))
-        yield
 
 
 @pytest.fixture

@@ -9,8 +9,6 @@ import pytest
 from waiting import wait_until
 from warren import Cluster
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 

@@ -11,8 +11,6 @@ from raw_client import PERSISTENT, counts, login, one_write, properties_text, re
 from waiting import wait_until
 from warren import QUORUM
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 MEGABYTE = 1 << 20
 
 

@@ -239,7 +239,6 @@ class Connection:
     """One socket. Everything sent and received goes into the broker's transcript."""
 
     def __init__(self, broker, timeout=60):
-        self.vhost = "/"
         self.b, self.coder, self.timeout = broker, broker.coder, timeout
         self.s = socket.create_connection(("127.0.0.1", broker.port), timeout=timeout)
         self.s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -400,7 +399,6 @@ class Connection:
         for ch in range(1, channels + 1): self.call(ch, "channel.open")
         self.is_quiet, self.timeout = was, timeout or self.timeout
         assert m and m.name == "connection.open-ok", m and m.values
-        self.vhost = vhost
         return self
 
     def hush(self, fn):
@@ -419,7 +417,7 @@ class Connection:
 
     def fill(self, queue, *bodies, props=None):
         """Puts messages into a queue, on a connection of its own, confirmed one by one."""
-        c = Connection(self.b).login(vhost=self.vhost)
+        c = Connection(self.b).login()
         c.is_quiet = True
         c.call(1, "confirm.select")
         for body in bodies:

@@ -5,7 +5,6 @@ import struct
 import pika
 from amqp_raw import Coder
 from http_api import Api, path
-from own_vhost import vhost_of
 from raw_client import login
 from waiting import wait_until
 
@@ -63,7 +62,7 @@ def route_to(name):
 
 def put_policy(cluster, node, name, definition):
     """Sets the policy of one queue, or clears it if `definition` is empty."""
-    api, target = Api(cluster, node), path("policies", vhost_of(cluster), name)
+    api, target = Api(cluster, node), path("policies", "/", name)
     if definition:
         policy = {"pattern": f"^{name}$", "definition": definition, "apply-to": "queues"}
         answer = api.request("PUT", target, policy)
@@ -74,7 +73,7 @@ def put_policy(cluster, node, name, definition):
 
 def listed(cluster, node, name):
     """The queue as the HTTP API shows it. It is empty while the node has not heard of the queue."""
-    answer = Api(cluster, node).request("GET", path("queues", vhost_of(cluster), name))
+    answer = Api(cluster, node).request("GET", path("queues", "/", name))
     assert answer.status in (200, 404), answer
     return answer.body if answer.status == 200 else {}
 

@@ -2,7 +2,6 @@
 import json
 
 from http_api import Api, path
-from own_vhost import vhost_of
 from waiting import wait_until
 
 CLASSIC = {"x-queue-type": "classic"}
@@ -17,7 +16,7 @@ def set_engine(cluster, queue, engine, node="n1", **more):
 
 def placement(cluster, queue, node="n1"):
     """The engine, and the sorted short names of the members."""
-    found = Api(cluster, node).get(path("queues", vhost_of(cluster), queue) + "?columns=engine,members")
+    found = Api(cluster, node).get(path("queues", "/", queue) + "?columns=engine,members")
     return found["engine"], sorted(member.split("@")[0] for member in found["members"])
 
 
@@ -25,8 +24,7 @@ def await_raft(cluster, queue, replicas=3, node="n1"):
     def all_vote():
         if placement(cluster, queue, node)[0] != "raft":
             return False
-        target = path("queues", "quorum", vhost_of(cluster), queue, "status")
-        answer = Api(cluster, node).request("GET", target)
+        answer = Api(cluster, node).request("GET", path("queues", "quorum", "/", queue, "status"))
         return answer.status == 200 and [row["Membership"] for row in answer.body] == ["voter"] * replicas
 
     wait_until(all_vote, f"{replicas} voters of {queue}")

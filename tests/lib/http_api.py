@@ -5,8 +5,6 @@ import json
 from collections import namedtuple
 from urllib.parse import quote
 
-from own_vhost import vhost_of
-
 Response = namedtuple("Response", "status body headers")
 
 
@@ -16,7 +14,6 @@ def path(*names):
 
 class Api:
     def __init__(self, cluster, node="n1", login="guest:guest", timeout_s=60):
-        self.cluster = cluster
         self.port, self.login, self.timeout_s = cluster.port(node, "http"), login, timeout_s
 
     def request(self, method, target, body=None, headers=None):
@@ -46,12 +43,10 @@ class Api:
     def put(self, target, body=None):
         self.expect(201, "PUT", target, body)
 
-    def publish(self, queue, payload, vhost=None, **more):
-        vhost = vhost or vhost_of(self.cluster)
+    def publish(self, queue, payload, vhost="/", **more):
         message = {"routing_key": queue, "properties": {}, "payload": payload, "payload_encoding": "string"}
         return self.expect(200, "POST", path("exchanges", vhost, "amq.default", "publish"), message | more)
 
-    def take(self, queue, vhost=None, **more):
-        vhost = vhost or vhost_of(self.cluster)
+    def take(self, queue, vhost="/", **more):
         options = {"count": 10, "ackmode": "ack_requeue_false", "encoding": "auto"}
         return self.expect(200, "POST", path("queues", vhost, queue, "get"), options | more)

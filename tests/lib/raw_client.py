@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import Any
 
 from amqp_raw import Broker, Connection
-from own_vhost import vhost_of
 from warren import Cluster
 
 CAPABILITIES = {
@@ -26,7 +25,6 @@ def connect(cluster: Cluster, node: str = "n1") -> Connection:
 
 def login(cluster: Cluster, node: str = "n1", **options: Any) -> Connection:
     """Returns a connection with channel 1 open. The options are those of Connection.login."""
-    options.setdefault("vhost", vhost_of(cluster))
     return connect(cluster, node).login(**{"capabilities": CAPABILITIES, **options})
 
 

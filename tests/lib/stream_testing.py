@@ -3,7 +3,6 @@ import itertools
 
 import pika
 
-from own_vhost import vhost_of
 from stream_client import Code, StreamClient
 from waiting import wait_until
 
@@ -13,7 +12,6 @@ names = itertools.count()
 
 
 def connect(cluster, node="n1", **options):
-    options.setdefault("vhost", vhost_of(cluster))
     return StreamClient(cluster.port(node, "stream"), timeout=PATIENCE_S, **options)
 
 

@@ -5,7 +5,6 @@ import pika
 
 import sandbox
 from crashes import failed_assertions
-from own_vhost import vhost_of, with_vhost
 from waiting import LIMIT_S, wait_until
 
 top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -136,7 +135,7 @@ class Cluster:
         return json.loads(p.stdout).get("waiting_for", "") if p.returncode == 0 else ""
 
     def ctl(self, node, *args, check=True, timeout=180):
-        return self.do("ctl", node, *with_vhost(self, args), check=check, timeout=timeout)
+        return self.do("ctl", node, *args, check=check, timeout=timeout)
 
     def json(self, node, *args):
         return json.loads(self.ctl(node, *args, "--formatter", "json").stdout)
@@ -162,7 +161,7 @@ class Cluster:
 
     def parameters(self, node, **more):
         return pika.ConnectionParameters("127.0.0.1", self.port(node), credentials=pika.PlainCredentials("guest", "guest"),
-                                         **{"virtual_host": vhost_of(self), **CONNECTION_LIMITS, **more})
+                                         **dict(CONNECTION_LIMITS, **more))
 
     def declare(self, node, queue, arguments=None):
         c = self.connect(node)

@@ -10,8 +10,6 @@ import pytest
 from http_api import Api
 from waiting import wait_until
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 FIFO = ["classic", "quorum"]
 STAMP = 1_700_000_000
 
@@ -43,7 +41,7 @@ def shown(cluster, queue, condition=lambda _: True, **expected):
     row = {}
 
     def matches():
-        answer = Api(cluster, "n2").request("GET", f"queues/{cluster.own_vhost}/{queue}")
+        answer = Api(cluster, "n2").request("GET", f"queues/%2F/{queue}")
         row.clear()
         row.update(answer.body if answer.status == 200 else {})
         return "memory" in row and all(row.get(k) == v for k, v in expected.items()) and condition(row)
@@ -184,7 +182,7 @@ def test_messages_that_are_only_on_disk_have_their_times(cluster):
 
     def are_known():
         asked = time.time()
-        rows = [row for row in Api(cluster, "n2").get(f"queues/{cluster.own_vhost}") if row["name"] in kinds]
+        rows = [row for row in Api(cluster, "n2").get("queues/%2F") if row["name"] in kinds]
         # A queue's clock may be a second off after a change of leader.
         least, most = (asked - ended - 1) * 1000, (time.time() - began + 1) * 1000
         return len(rows) == len(kinds) and all(

@@ -8,8 +8,6 @@ from http_api import Api
 from waiting import wait_until
 from warren import Cluster, Publisher
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 QUORUM, CLASSIC = {"x-queue-type": "quorum"}, {"x-queue-type": "classic"}
 
 
@@ -102,7 +100,7 @@ def test_bad_input_is_named(cluster, channel, words, complaint):
 def test_http_deletes_and_moves_chosen_messages(cluster, channel):
     fill(channel, "chosen", 8, delivery_mode=2)
     fill(channel, "chosen-target", 0, CLASSIC)
-    api, route = Api(cluster, "n3"), f"queues/{cluster.own_vhost}/chosen/messages"
+    api, route = Api(cluster, "n3"), "queues/%2F/chosen/messages"
     ids = [m["id"] for m in api.get(route)["messages"]]
     api.expect(400, "POST", route + "/delete", {"state": "ready", "routingkey": "k"})
     assert api.expect(200, "POST", route + "/delete", {"ids": [ids[4], ids[0]]})["removed"] == 2
@@ -117,12 +115,11 @@ def test_a_user_needs_read_on_the_queue_and_write_to_move(cluster, channel):
     fill(channel, "closed", 1)
     admin, user = Api(cluster), Api(cluster, login="reader:p")
     admin.put("users/reader", {"password": "p", "tags": "management"})
-    admin.put(f"permissions/{cluster.own_vhost}/reader", {"configure": "^$", "write": "^$", "read": "^open$"})
-    assert len(user.get(f"queues/{cluster.own_vhost}/open/messages")["messages"]) == 1
-    user.expect(401, "GET", f"queues/{cluster.own_vhost}/closed/messages")
-    user.expect(401, "POST", f"queues/{cluster.own_vhost}/closed/messages/delete", {"all": True})
-    user.expect(401, "POST", f"queues/{cluster.own_vhost}/open/messages/move",
-                {"all": True, "target": "closed"})
+    admin.put("permissions/%2F/reader", {"configure": "^$", "write": "^$", "read": "^open$"})
+    assert len(user.get("queues/%2F/open/messages")["messages"]) == 1
+    user.expect(401, "GET", "queues/%2F/closed/messages")
+    user.expect(401, "POST", "queues/%2F/closed/messages/delete", {"all": True})
+    user.expect(401, "POST", "queues/%2F/open/messages/move", {"all": True, "target": "closed"})
 
 
 def test_a_message_that_its_target_refuses_stays(cluster, channel):

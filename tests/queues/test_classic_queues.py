@@ -12,8 +12,6 @@ from namespaces import unshare
 from waiting import wait_until
 from warren import Cluster, build
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 CLASSIC = {"x-queue-type": "classic"}
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 MIB = 1 << 20

@@ -23,7 +23,7 @@ from dead_letters import (
 from waiting import wait_until
 from warren import Cluster, build, release_build
 
-pytestmark = [pytest.mark.long, pytest.mark.usefixtures("own_vhost")]
+pytestmark = pytest.mark.long
 TTL_S = 2
 BACKLOG = 40_000
 STRATEGIES = {"at-most-once": {}, "at-least-once": AT_LEAST_ONCE}

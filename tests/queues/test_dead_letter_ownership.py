@@ -23,8 +23,6 @@ from dead_letters import (
 from http_api import Api, path
 from waiting import wait_until
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 SOURCES = {"classic": ("classic", {}), "quorum": ("quorum", {}), "at-least-once": ("quorum", AT_LEAST_ONCE)}
 BACKLOG = 20_000
 
@@ -82,7 +80,7 @@ def end_source(cluster, channel, name, how):
     elif how == "if-empty":
         channel.queue_delete(name, if_empty=True, if_unused=True)
     elif how == "http":
-        Api(cluster, "n3").expect(204, "DELETE", path("queues", cluster.own_vhost, name))
+        Api(cluster, "n3").expect(204, "DELETE", path("queues", "/", name))
     elif how == "purge":
         assert channel.queue_purge(name).method.message_count == 0
     else:
@@ -310,4 +308,4 @@ def test_a_lost_dead_letter_gives_a_warning(cluster, channel, target, why):
     declare(channel, name, "classic", message_ttl=0, dead_letter_exchange="",
             dead_letter_routing_key=f"lost-{target}")
     publish(channel, name, b"m")
-    cluster.await_log("n2", f"'{name}' in vhost '{cluster.own_vhost}' has lost a dead letter: {why}")
+    cluster.await_log("n2", f"'{name}' in vhost '/' has lost a dead letter: {why}")

@@ -11,7 +11,7 @@ from dead_letters import declare, publish, ready, take_all, wait_for_ready
 from waiting import wait_until
 from warren import Consumer, Session
 
-pytestmark = [pytest.mark.long, pytest.mark.usefixtures("own_vhost")]
+pytestmark = pytest.mark.long
 NODES = ["n1", "n2", "n3"]
 HOUR_MS = 3600 * 1000
 

@@ -9,8 +9,6 @@ import pytest
 from dead_letters import declare, declare_with_target, publish, ready, take_all, wait_for_ready
 from waiting import wait_until
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 KINDS = ["quorum", "classic"]
 HOUR_MS = 3600 * 1000
 

@@ -7,7 +7,7 @@ import pytest
 from injection import needs_strace, slow_syncs
 from warren import Cluster
 
-pytestmark = [needs_strace, pytest.mark.usefixtures("own_vhost")]
+pytestmark = needs_strace
 NODES = ("n1", "n2", "n3")
 SYNC_S = 0.1
 BOTH_TYPES = pytest.mark.parametrize("kind", ["classic", "quorum"])

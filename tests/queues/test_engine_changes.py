@@ -15,7 +15,7 @@ from pika.exceptions import ConnectionClosedByBroker
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, build, check_deliveries, release_build
 
-pytestmark = [pytest.mark.long, pytest.mark.usefixtures("own_vhost")]
+pytestmark = pytest.mark.long
 NODES = ["n1", "n2", "n3"]
 
 
@@ -116,7 +116,7 @@ def test_transient_messages_survive_on_raft_and_end_with_their_node_on_solo_agai
         cluster.do("await", node)
 
     def ready():
-        return Api(cluster).get(path("queues", cluster.own_vhost, "transient")).get("messages_ready")
+        return Api(cluster).get(path("queues", "/", "transient")).get("messages_ready")
 
     wait_until(lambda: ready() == 501, "the transient messages")
     set_engine(cluster, "transient", "solo")
@@ -137,8 +137,7 @@ def test_policies_and_moves_that_overtake_each_other_end_as_the_last_one_says(cl
         for step in range(24):
             definition = {"consensus-engine": ["raft", "solo"][step % 2]}
             policy = {"pattern": "^fickle$", "definition": definition}
-            target = path("policies", cluster.own_vhost, "fickle")
-            assert api.request("PUT", target, policy).status in (201, 204)
+            assert api.request("PUT", path("policies", "/", "fickle"), policy).status in (201, 204)
             if step % 8 == 3:
                 node = f"{NODES[step % 3]}@localhost"
                 moves.append(pool.submit(cluster.ctl, "n1", "move_queue", "fickle", node))

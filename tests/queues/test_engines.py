@@ -9,8 +9,6 @@ from http_api import Api, path
 from pika.exceptions import ChannelClosedByBroker
 from waiting import wait_until
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 RAFT = {**CLASSIC, "x-consensus-engine": "raft"}
 ALL = ["n1", "n2", "n3"]
 
@@ -36,7 +34,7 @@ def test_every_queue_shows_its_engine(cluster):
 def test_the_argument_replicates_a_queue_from_its_first_message(cluster):
     cluster.declare("n2", "born", RAFT)
     assert placement(cluster, "born", "n2") == ("raft", ALL)
-    assert Api(cluster, "n2").get(path("queues", cluster.own_vhost, "born"))["type"] == "classic"
+    assert Api(cluster, "n2").get(path("queues", "/", "born"))["type"] == "classic"
 
 
 @pytest.mark.parametrize(("flags", "arguments", "text"), [
@@ -56,7 +54,7 @@ def test_an_argument_that_does_not_fit_is_refused_by_name(cluster, flags, argume
         connection.channel().queue_declare("refused", arguments=arguments, **flags)
     assert refusal.value.reply_code == 406
     assert "x-consensus-engine" in refusal.value.reply_text and text in refusal.value.reply_text
-    Api(cluster).expect(404, "GET", path("queues", cluster.own_vhost, "refused"))
+    Api(cluster).expect(404, "GET", path("queues", "/", "refused"))
 
 
 @pytest.mark.parametrize(("apply_to", "definition", "text"), [
@@ -71,7 +69,7 @@ def test_a_policy_that_does_not_fit_is_refused_by_name(cluster, apply_to, defini
     answer = cluster.ctl("n1", "set_policy", "refused", ".", json.dumps(definition), "--apply-to", apply_to,
                          check=False)
     assert answer.returncode != 0 and text in answer.stderr
-    Api(cluster).expect(404, "GET", path("policies", cluster.own_vhost, "refused"))
+    Api(cluster).expect(404, "GET", path("policies", "/", "refused"))
 
 
 def test_a_policy_leaves_alone_what_cannot_be_replicated(cluster):

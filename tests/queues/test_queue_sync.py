@@ -11,8 +11,6 @@ from raw_client import PERSISTENT, counts, login
 from waiting import wait_until
 from warren import Cluster, compile_injector
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 CLASSIC = {"x-queue-type": "classic"}
 INTERVAL = {**CLASSIC, "x-queue-sync": "interval"}
 QUIET_S = 0.3

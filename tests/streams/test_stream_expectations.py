@@ -9,8 +9,6 @@ from stream_client import Close, Code, Key, frame, simple_entry
 from stream_files import start
 from stream_testing import connect, new_stream
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 
 @pytest.mark.parametrize("cause", ["stop", "close_all_connections"])
 def test_the_node_closes_a_connection_without_a_close_command(single, cause):

@@ -1,12 +1,8 @@
 """Every replica of a stream has the history that its limits retain, and no more."""
-import pytest
-
 from stream_client import Code
 from stream_files import content_of, files, read_from, start
 from stream_testing import NODES, connect, new_stream
 from waiting import wait_until
-
-pytestmark = pytest.mark.usefixtures("own_vhost")
 
 
 def first_offset(cluster, node, stream):

@@ -26,8 +26,6 @@ from stream_client import (
 from stream_testing import NODES, amqp_read, amqp_write, connect, leader_of, new_stream
 from waiting import wait_until
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 
 @pytest.fixture
 def client(cluster):

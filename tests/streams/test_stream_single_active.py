@@ -8,8 +8,6 @@ from stream_testing import NODES, connect, new_stream
 from waiting import wait_until
 from warren import Cluster
 
-pytestmark = pytest.mark.usefixtures("own_vhost")
-
 GROUP = {"single-active-consumer": "true", "name": "app"}
 
 

@@ -9,7 +9,7 @@ from stream_testing import connect, new_stream
 from waiting import wait_until
 from warren import Cluster
 
-pytestmark = [pytest.mark.long, pytest.mark.usefixtures("own_vhost")]
+pytestmark = pytest.mark.long
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": 5000}
 TEN_THOUSAND = pytest.param(10000, marks=[pytest.mark.alone, pytest.mark.timeout(900)])
 
