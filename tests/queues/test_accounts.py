@@ -1,4 +1,6 @@
 """Every queue accounts for the messages that it has stored, and a deleted one says what it held."""
+import itertools
+
 import pytest
 
 from http_api import path
@@ -8,11 +10,13 @@ from waiting import wait_until
 
 NODES = ["n1", "n2", "n3"]
 COLUMNS = ["messages_stored", "messages", "messages_acknowledged", "messages_removed", "removed"]
+numbers = itertools.count()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def site(cluster):
-    return ShovelSite(cluster, "accounts")
+    """The vhost stays, since its deletion would add to the dropped messages that a later test counts."""
+    return ShovelSite(cluster, f"accounts-{next(numbers)}")
 
 
 def account(site, queue):

@@ -66,6 +66,7 @@ def test_a_link_goes_on_when_the_leader_of_its_source_is_killed(cluster, start, 
             restart(cluster, leader)
     assert received == set(BODIES) and cluster.pid(owner) == pid
     wait_until(lambda: cluster.queue_row(owner, queue, "messages")["messages"] == 0, "the acknowledgements")
+    target.delete("vhosts", target.vhost)  # Its link would connect to the next test's "/".
 
 
 def test_a_stomp_consumer_still_gets_messages_during_an_alarm_after_an_election(cluster):

@@ -137,6 +137,8 @@ def test_grow_to_count_adds_the_missing_members(cluster):
 def test_a_queue_without_a_leader_is_reported_and_its_verbs_time_out(cluster):
     """Nothing to report while all are up; then one queue without a majority, which cannot take a member either."""
     v = Verbs(cluster)
+    cluster.declare("n1", "grown", SINGLE)
+    cluster.ctl("n1", "grow_to_count", "3", "all", "--queue-pattern", "^grown$")
     assert v.json(0, SYNCED) == {"result": "ok"}, "JSON of the check of replicas"
     v.expect(0, "Node n1@localhost reported no queues with promotable replicas\n", SYNCED)
     wait_until(lambda: cluster.ctl("n1", LEADERS, ".*", check=False).returncode == 0, step_s=0.1, details="not all have leaders")
@@ -175,6 +177,7 @@ def test_a_new_replica_is_reported_until_it_has_caught_up(cluster):
     k = cluster.connect("n1")
     ch = k.channel()
     ch.confirm_delivery()
+    ch.queue_declare("not-reported", durable=True, arguments=QUORUM)
     ch.queue_declare("new", durable=True, arguments=SINGLE)
     for i in range(100): ch.basic_publish("", "new", b"x" * 1000000)
     cluster.ctl("n1", "add_member", "new", "n3@localhost", "--membership", "non_voter")

@@ -121,6 +121,8 @@ def test_arguments_and_policies_follow_the_traits(node):
 
 def test_a_backup_restores_queues_of_both_types(node, tmp_path):
     channel = open_channel(node)
+    for kind in ("latest", "echo"):
+        declare(channel, f"existing.{kind}", kind)
     declare(channel, "b.latest", "latest")
     declare(channel, "b.echo", "echo")
     channel.basic_publish("", "b.latest", b"kept")

@@ -152,6 +152,11 @@ def test_nothing_is_confirmed_or_delivered_without_a_majority(cluster):
 
 @pytest.mark.smoke
 def test_a_wiped_node_is_refilled_and_then_carries_the_stream(cluster):
+    # The wait for a quorum plus one also covers an idle stream with expired segments and a large message.
+    with connect(cluster) as client:
+        idle = new_stream(client, {"stream-max-segment-size-bytes": 5000, "max-length-bytes": 6 << 20})
+        amqp_write(cluster, "n1", idle, [bytes(5 << 20)] * 3)
+        wait_until(lambda: client.stats(idle)[1]["first_chunk_id"] > 0, "a segment to expire")
     expected = [b"refill-%d" % n + bytes(1000) for n in range(3000)]
     with connect(cluster) as client:
         stream = new_stream(client, {"stream-max-segment-size-bytes": 1000000})

@@ -147,6 +147,7 @@ def test_subscriptions_without_credit_hold_no_descriptors(single):
 
 
 def test_deleting_a_stream_removes_its_files(single):
+    wait_until(lambda: not files(single, "n1"), "the segments of earlier tests to go")
     before = files(single, "n1", "*")
     with connect(single) as client:
         stream = new_stream(client, SMALL_SEGMENTS)

@@ -66,6 +66,8 @@ def test_replicas_can_be_added_and_deleted_but_not_the_last(cluster, client):
 
 
 def test_grow_and_shrink_cover_streams(cluster, client):
+    for size in (1, 3):  # Only the pattern keeps these from growing or shrinking.
+        assert client.create(f"other-{size}", {"initial-cluster-size": size}) == Code.OK
     stream = new_stream(client, {"initial-cluster-size": 1})
     only = ("--queue-pattern", f"^{stream}$")
     assert cluster.json("n1", "grow", "n1@localhost", "all", *only, "--type", "quorum") == []
