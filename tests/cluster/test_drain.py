@@ -11,6 +11,7 @@ from load import Load
 from waiting import LIMIT_S, wait_until
 from warren import Consumer, Publisher, check_deliveries, report_time
 
+pytestmark = pytest.mark.keeps_vhost("one publisher runs through all steps of the story")
 QUEUES = [f"drain-{i}" for i in range(12)]
 
 

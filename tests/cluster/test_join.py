@@ -12,6 +12,7 @@ from waiting import LIMIT_S, wait_until
 from warren import CONNECTION_LIMITS, QUORUM, build, compile_injector, own_listeners, report_time
 
 pytestmark = pytest.mark.long
+next_step = pytest.mark.keeps_vhost("the nodes join, stop and are forgotten with the queues of earlier steps")
 
 
 class Node:
@@ -213,6 +214,7 @@ def test_a_refused_join_leaves_the_node_as_it_was(trio):
     assert a.members() == [a.name] and drain(a, "kept") == [0, 1, 2], "after that the node is what it was, with its data"
 
 
+@next_step
 def test_lone_nodes_join_and_give_up_their_data(trio):
     a, b, c = trio
     declare(b, "old", 3)
@@ -237,6 +239,7 @@ def test_lone_nodes_join_and_give_up_their_data(trio):
     b.start().up()
 
 
+@next_step
 def test_messages_pass_between_nodes_with_different_numbers_of_workers(trio):
     """Nodes with 1, 2 and 3 workers: what one of them has for one worker is for several at another."""
     a, b, c = trio
@@ -269,6 +272,7 @@ def test_messages_pass_between_nodes_with_different_numbers_of_workers(trio):
         a.ctl("-q", "delete_queue", f"mixed-{k}")
 
 
+@next_step
 def test_an_orderly_stop_tells_its_clients_and_loses_nothing(trio):
     """An orderly stop of a leader that clients of other nodes do not see."""
     a, b, c = trio
@@ -331,6 +335,7 @@ def test_a_stop_waits_for_no_look_up_and_a_second_signal_for_no_disk(new_node, t
     assert got[:3] == [0, 1, 2], "it has what it had confirmed"
 
 
+@next_step
 def test_forgotten_nodes_stay_out_unless_they_come_back_empty(trio):
     a, b, c = trio
     def told(node):

@@ -13,6 +13,7 @@ from warren import QUORUM, Cluster, Consumer, Publisher, check_deliveries, publi
 pytestmark = pytest.mark.long
 QUEUES = int(os.environ.get("QUEUES", "100"))
 SINGLE = {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}
+next_step = pytest.mark.keeps_vhost("it goes on with the many queues, as the test before has placed them")
 
 
 def at(*nodes):
@@ -131,6 +132,7 @@ def test_refusals_have_rabbitmqs_words_and_exit_codes(cluster):
         p = cluster.ctl("n2", *args, check=False)
         assert p.returncode == code and text in p.stdout + p.stderr, f"{' '.join(args)}: exit {p.returncode} {p.stdout!r} {p.stderr!r}, not {code} {text!r}"
 
+    cluster.declare("n5", "beside", SINGLE)  # The patterns must leave it out.
     cluster.declare("n1", "few", SINGLE)
     expect(0, "Adding a member for queue few on node n2@localhost...", "add_member", "few", *at("n2"))
     expect(0, "", "add_member", "few", *at("n2"))  # It has one.
@@ -160,6 +162,7 @@ def test_refusals_have_rabbitmqs_words_and_exit_codes(cluster):
 
 def test_many_queues_change_all_their_members_asked_twice_at_once(cluster):
     """All queues at once onto new nodes and off the old ones, asked for twice at the same time at two nodes (CL-05)."""
+    cluster.declare("n5", "beside", SINGLE)  # The patterns must leave it out.
     conn = cluster.connect("n1")
     ch = conn.channel()
     for k in range(QUEUES):
@@ -188,6 +191,7 @@ def test_many_queues_change_all_their_members_asked_twice_at_once(cluster):
     load.end()
 
 
+@next_step
 def test_rebalance_spreads_the_leads_and_then_moves_nothing(cluster):
     before = {n: [q["leader"] for q in rows(cluster, "n1", "many-").values()].count(n) for n in at("n3", "n4", "n5")}
     value = cluster.json("n2", "rebalance", "quorum", "--queue-pattern", "^many-")["value"]
@@ -198,6 +202,7 @@ def test_rebalance_spreads_the_leads_and_then_moves_nothing(cluster):
     assert again == value, f"another run moved something: {value} {again}"
 
 
+@next_step
 def test_nodes_that_die_meanwhile_leave_no_queue_half_way(cluster):
     """A node dies while it is added to many queues, then the node that leads them while they shrink."""
     load = Traffic(cluster, "many-1", "n1", "n5", rate=300)
@@ -230,6 +235,7 @@ def test_nodes_that_die_meanwhile_leave_no_queue_half_way(cluster):
     load.end(2.0)
 
 
+@next_step
 def test_a_node_that_is_down_is_taken_out_and_comes_back_empty(cluster):
     load = Traffic(cluster, "many-3", "n1", "n4", rate=300)
     cluster.do("kill", "n5")

@@ -94,6 +94,8 @@ def test_a_replica_that_sleeps_gives_no_count_when_it_is_alone(cluster):
     ch = cluster.connect("n2").channel()
     ch.confirm_delivery()
     for i in range(7): ch.basic_publish("", "asleep", b"%d" % i)
+    wait_until(lambda: len({r["Last Written"] for r in cluster.json("n2", "quorum_status", "asleep")}) == 1,
+               "n1 to have every message, since one that it had missed would wake its replica")
     cluster.do("stop", "n1"); cluster.do("start", "n1"); cluster.do("await", "n1")
     cluster.ctl("n1", "-q", "await_online_nodes", "3")
     assert cluster.json("n1", "status")["warren"]["asleep"] > 0, "nothing sleeps on n1, so this shows nothing"

@@ -122,6 +122,7 @@ def test_a_deposed_metadata_leader_proves_nothing_and_changes_nothing(cluster):
 
 
 def test_a_minority_node_with_live_connections_deletes_nothing(cluster):
+    cluster.declare("n1", "idle")
     cluster.declare("n1", "cl08")
     k = cluster.connect("n3", heartbeat=0); ch = k.channel(); ch.confirm_delivery()
     for i in range(10): ch.basic_publish("", "cl08", b"p:%d:" % i)

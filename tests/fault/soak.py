@@ -13,7 +13,8 @@ from load import data_of
 from warren import QUORUM
 
 SOAK_S = float(os.environ.get("SOAK_S", "1200"))
-pytestmark = [pytest.mark.alone, pytest.mark.unsampled, pytest.mark.timeout(SOAK_S + 900)]
+pytestmark = [pytest.mark.alone, pytest.mark.unsampled, pytest.mark.timeout(SOAK_S + 900),
+              pytest.mark.keeps_vhost("the tests judge one run, which the fixture makes")]
 
 QUEUES = ["many:700:2000:0:200:0", "large:20:1500:10:50:0", "small:200:200:0:300:0", "late:40:3000:0:100:60", "hoard:100:2000:0:500:0"]
 NAMES = [q.split(":")[0] for q in QUEUES]

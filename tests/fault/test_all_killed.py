@@ -96,6 +96,7 @@ def test_a_paused_node_loses_nothing_and_the_others_memory_stays_bounded(own_clu
 
 
 @pytest.mark.parametrize("run", range(RUNS))
+@pytest.mark.keeps_vhost("each cut hits the queue that has recovered from the cuts before")
 def test_a_power_cut_of_all_nodes_loses_nothing_confirmed(on_power, run):
     queue, name = "cut", f"r{run}"
     on_power.declare("n1", queue)

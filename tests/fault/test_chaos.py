@@ -18,7 +18,8 @@ from warren import IS_BENCH, QUORUM, build, report_time
 
 CHAOS_S = size("CHAOS_S", 10.0, long=1800)
 USABLE_S = 5.0
-pytestmark = [pytest.mark.has_long_form, *([pytest.mark.timeout(CHAOS_S + 900)] if CHAOS_S > 10 else [])]
+pytestmark = [pytest.mark.has_long_form, *([pytest.mark.timeout(CHAOS_S + 900)] if CHAOS_S > 10 else []),
+              pytest.mark.keeps_vhost("the tests judge one run, which the fixture makes")]
 
 # name:rate per publisher (one on each node):largest body:of 1,000 some large:prefetch:hold
 QUEUES = ["many:300:3000:0:200:0", "large:30:1500:10:50:0", "small:100:200:0:300:0", "late:40:3000:0:100:60", "few:5:500:0:10:0", "hoard:60:3000:0:500:0"]

@@ -76,6 +76,7 @@ def test_consumers_that_vanish_at_once_cause_no_election(cluster):
 
 
 def test_a_wall_clock_that_jumps_disturbs_nobody(cluster, tmp_path):
+    cluster.declare("n2", "idle")  # A queue without traffic must have no election either.
     shim, path = compile_injector("clockjump", tmp_path), str(tmp_path / "clockjump")
     with open(path, "wb") as f:
         f.write(struct.pack("<q", 0))

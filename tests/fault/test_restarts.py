@@ -18,6 +18,11 @@ rng = random.Random(7)
 written = {"count": 0}
 
 
+@pytest.fixture(autouse=True)
+def nothing_is_written_yet():
+    written["count"] = 0
+
+
 def write(c, n=20, node="n1"):
     c.declare(node, "restart")
     p = Publisher(c, node, "restart", start=written["count"], limit=written["count"] + n, size=300); p.start()
@@ -46,7 +51,6 @@ def test_crashes_while_a_cluster_is_founded_leave_one_cluster(cluster):
         views = {tuple(cluster.json(n, "cluster_status")["disk_nodes"]) for n in NODES}
         assert len(views) == 1, f"round {round}: {views}"
         cluster.declare("n2", f"round-{round}")
-    written["count"] = 0
 
 
 def test_nodes_start_in_any_order_and_two_are_enough(cluster):
@@ -81,6 +85,7 @@ def test_crashes_while_booting_lose_nothing(cluster):
 def test_rolling_restarts_without_waiting_lose_nothing(cluster):
     """One node after the other, 1 s apart, whether the one before is whole again or not; who published at the last one loses its connection."""
     publishers = []
+    write(cluster)
     cluster.declare("n1", "rolling")
 
     def publisher(node):
@@ -107,11 +112,13 @@ def test_rolling_restarts_without_waiting_lose_nothing(cluster):
         k.wait_for(p.confirmed, name=p.name_tag)
         assert not check_deliveries(k.got, p.confirmed, p.next, p.name_tag)
     k.stop()
+    await_all(cluster)
     print(f"# {sum(len(p.confirmed) for p in publishers)} confirmed in {ROUNDS} rounds, {len(k.got)} delivered", flush=True)
 
 
 def test_queues_deleted_while_a_node_was_away_are_gone_when_it_is_back(cluster):
     """A node whose store and records still have queues that were deleted meanwhile comes up without them."""
+    write(cluster)
     names = [f"away-{i}" for i in range(40)]
     k = cluster.connect("n1"); ch = k.channel(); ch.confirm_delivery()
     for q in names:
@@ -125,6 +132,7 @@ def test_queues_deleted_while_a_node_was_away_are_gone_when_it_is_back(cluster):
     cluster.do("start", "n3"); cluster.do("await", "n3")
     cluster.ctl("n3", "-q", "await_online_nodes", "3")
     assert not [f"n3 lists {q['name']}" for q in cluster.json("n3", "list_queues", "name") if q["name"] in names]
+    await_all(cluster, "n3")
 
 
 def test_foreign_files_in_the_data_directory_are_ignored(cluster):
@@ -141,6 +149,7 @@ def test_foreign_files_in_the_data_directory_are_ignored(cluster):
 
 
 def test_a_second_process_on_a_directory_or_its_copy_is_refused(cluster):
+    write(cluster)
     p = subprocess.run([os.path.join(build, "warren"), "--config", os.path.join(cluster.root, "n1.conf")], capture_output=True, text=True, timeout=LIMIT_S)
     assert p.returncode == 69 and "in use by another process" in p.stderr, f"exit {p.returncode}: {p.stderr[-300:]}"
     # A copy of the directory under the same name: the first stays, the copy is refused.
@@ -168,7 +177,6 @@ def test_a_second_process_on_a_directory_or_its_copy_is_refused(cluster):
 
 @pytest.mark.smoke
 def test_a_node_alone_comes_back_with_its_data(single):
-    written["count"] = 0
     for how in ("kill", "stop"):
         write(single)
         single.do(how, "n1"); single.do("start", "n1"); single.do("await", "n1")

@@ -28,6 +28,7 @@ def test_a_node_with_a_failed_store_neither_votes_nor_gives_up_its_data(cluster)
     assert os.path.exists(os.path.join(cluster.root, "n3/store.failed")), "the data was given up before anybody had agreed"
 
 
+@pytest.mark.keeps_vhost("the test before has left the nodes without a majority")
 def test_it_is_replaced_once_the_others_have_a_majority(cluster):
     # As if killed as soon as it remembers that it heals, before the note that begins it.
     cluster.do("kill", "n3")
@@ -44,6 +45,7 @@ def test_it_is_replaced_once_the_others_have_a_majority(cluster):
     publish_one(cluster, "n3", "cured")
 
 
+@pytest.mark.keeps_vhost("the disk fails again with the replicas that it has just been given")
 def test_it_is_not_replaced_a_second_time_at_once(cluster):
     """A disk that fails at once again is not filled for ever."""
     mark(cluster, "n3")

@@ -71,6 +71,7 @@ def test_one_held_message_does_not_keep_a_drained_backlog_on_disk(cluster, holde
     report_time("the files go after the drain", within, WITHIN_S)
 
 
+@pytest.mark.keeps_vhost("it reads the message that the test before has held through a compaction")
 def test_the_held_message_alone_is_there_after_every_node_was_killed(cluster):
     for n in NODES:
         restart_s(cluster, n)

@@ -97,6 +97,7 @@ def test_damaged_metadata_of_one_node_is_fetched_again(cluster):
     cluster.ctl("n2", "-q", "await_online_nodes", "3")
 
 
+@pytest.mark.keeps_vhost("it needs the queues of the test before, and logs that tell of no deleted queue")
 def test_with_damaged_metadata_on_two_of_three_nobody_guesses(cluster):
     for n in ("n2", "n3"):
         cluster.do("kill", n)

@@ -11,7 +11,8 @@ from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries, log_phrase
 
 DROPPED_GROUP = "was deleted, or left this node, while it was away"
-pytestmark = [pytest.mark.long, pytest.mark.has_long_form]
+pytestmark = [pytest.mark.long, pytest.mark.has_long_form,
+              pytest.mark.keeps_vhost("the same queues go through all damage, and the last test reads them")]
 SEED = int(os.environ.get("FLIPS_SEED", time.time_ns() % 1000000))
 ROUNDS = size("FLIPS_ROUNDS", 1, long=5)
 rng = random.Random(SEED)

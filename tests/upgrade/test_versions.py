@@ -259,14 +259,18 @@ def changed_under_load(c, node, what):
 @pytest.fixture(scope="module")
 def cluster():
     with Cluster(3, conf=CONF) as c:
-        c.declare("n1", "versions")
-        p = Publisher(c, "n1", "versions", size=5000, limit=1500)
-        p.start()
-        wait_until(lambda: len(p.confirmed) == 1500)
-        p.stop()
-        state["next"] = 1500
-        wait_until(lambda: all(files(c, pattern) for _, pattern, _ in FILES), "a file of each kind")
         yield c
+
+
+@pytest.fixture(scope="module")
+def backlog(cluster):
+    cluster.declare("n1", "versions")
+    p = Publisher(cluster, "n1", "versions", size=5000, limit=1500)
+    p.start()
+    wait_until(lambda: len(p.confirmed) == 1500)
+    p.stop()
+    state["next"] = 1500
+    wait_until(lambda: all(files(cluster, pattern) for _, pattern, _ in FILES), "a file of each kind")
 
 
 @pytest.fixture
@@ -291,7 +295,7 @@ def test_a_node_without_a_common_version_is_refused_and_told_the_versions(cluste
     s.socket.close()
 
 
-def test_a_later_node_that_speaks_our_version_too_is_heard(cluster):
+def test_a_later_node_that_speaks_our_version_too_is_heard(cluster, backlog):
     """Speaks our version too, and says things that nobody here knows: it is taken for what it is in what is common."""
     cluster.do("stop", "n3")
     me = Identity(cluster, "n3")
@@ -319,7 +323,8 @@ def test_a_later_node_that_speaks_our_version_too_is_heard(cluster):
 
 
 @pytest.mark.parametrize("what, pattern, change", FILES, ids=[what for what, _, _ in FILES])
-def test_a_file_of_a_later_version_stops_the_start_and_changes_nothing(cluster, what, pattern, change):
+@pytest.mark.keeps_vhost("it alters the files of the shared backlog, and no file may be going away meanwhile")
+def test_a_file_of_a_later_version_stops_the_start_and_changes_nothing(cluster, backlog, what, pattern, change):
     """A program that does not know a file's version leaves all as it is and says so: the way back to the program that wrote it is open."""
     stopped_in_order(cluster, "n3")
     path = files(cluster, pattern)[-1]
