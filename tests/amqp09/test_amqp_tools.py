@@ -5,6 +5,8 @@ import pytest
 
 from waiting import LIMIT_S, wait_until
 
+pytestmark = pytest.mark.keeps_vhost("the tests are steps in the life of one queue")
+
 
 @pytest.fixture
 def tool(cluster):

@@ -5,7 +5,7 @@ import pytest
 
 from commands import run
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.keeps_vhost("the tests read the results of one run")]
 NUMBERS = list(range(2000))
 
 

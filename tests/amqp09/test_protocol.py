@@ -16,6 +16,7 @@ def transcripts(cluster):
     return run_all(cluster.port("n1"), lambda *words: cluster.ctl("n1", "-q", *words), stream_port=cluster.port("n1", "stream"))
 
 
+@pytest.mark.keeps_vhost("the scenarios run once, side by side, and their recordings name the vhost")
 @pytest.mark.parametrize("name", [scenario.__name__ for scenario in SCENARIOS])
 def test_warren_answers_as_rabbitmq_did(transcripts, name):
     with open(os.path.join(EXPECTED, name + ".txt")) as f:

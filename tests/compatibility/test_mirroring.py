@@ -14,6 +14,12 @@ from warren import LEVEL, RELEASE_0_4, Cluster, build, release_build
 
 CLASSIC = {"x-queue-type": "classic"}
 TWO = {"ha-mode": "exactly", "ha-params": 2}
+MODES = [
+    {"ha-mode": "all", "queue-master-locator": "min-masters"},
+    {**TWO, "ha-sync-mode": "manual", "ha-sync-batch-size": 50, "ha-promote-on-shutdown": "always",
+     "ha-promote-on-failure": "when-synced"},
+    {"ha-mode": "nodes", "ha-params": ["n2@localhost", "n3@localhost"]},
+]
 CRITICAL = "health/checks/node-is-mirror-sync-critical"
 
 
@@ -34,12 +40,20 @@ def assert_whole(cluster, node, queue):
     assert [message["payload"] for message in Api(cluster, node).take(queue)] == list("01234")
 
 
-@pytest.mark.parametrize("definition", [
-    {"ha-mode": "all", "queue-master-locator": "min-masters"},
-    {**TWO, "ha-sync-mode": "manual", "ha-sync-batch-size": 50, "ha-promote-on-shutdown": "always",
-     "ha-promote-on-failure": "when-synced"},
-    {"ha-mode": "nodes", "ha-params": ["n2@localhost", "n3@localhost"]},
-], ids=lambda definition: definition["ha-mode"])
+@pytest.fixture
+def healthy_queues(cluster):
+    """A queue named after each mode, one on a single node and a quorum queue. None lacks a replica."""
+    cluster.declare("n1", "quorum")
+    mirror(cluster, "pinned", {"ha-mode": "nodes", "ha-params": ["n3@localhost"]})
+    fill(cluster, "pinned")
+    for definition in MODES:
+        queue = definition["ha-mode"]
+        mirror(cluster, queue, definition)
+        fill(cluster, queue)
+        cluster.ctl("n1", "sync_queue", queue)
+
+
+@pytest.mark.parametrize("definition", MODES, ids=lambda definition: definition["ha-mode"])
 def test_a_new_queue_has_three_replicas_and_the_policy_reads_back(cluster, definition):
     queue = definition["ha-mode"]
     mirror(cluster, queue, definition)
@@ -52,7 +66,7 @@ def test_a_new_queue_has_three_replicas_and_the_policy_reads_back(cluster, defin
     Api(cluster).expect(204, "POST", f"queues/%2F/{queue}/actions", {"action": "sync"})
 
 
-def test_rebalance_classic_spreads_only_the_mirrored_queues(cluster):
+def test_rebalance_classic_spreads_only_the_mirrored_queues(cluster, healthy_queues):
     mirror(cluster, "spread.", TWO)
     for number in range(3):
         fill(cluster, f"spread{number}")
@@ -71,7 +85,7 @@ def test_a_queue_follows_the_one_node_that_is_named(cluster):
     assert_whole(cluster, "n1", "pinned")
 
 
-def test_doctor_names_the_queues_that_get_less_than_their_policy_asks(cluster):
+def test_doctor_names_the_queues_that_get_less_than_their_policy_asks(cluster, healthy_queues):
     assert [f for f in findings(cluster) if f["check"].endswith(("_mirrors", "_replicas"))] == []
     mirror(cluster, "(few|transient)", TWO)
     mirror(cluster, "unknown", {"ha-mode": "nodes", "ha-params": ["rabbit@a", "rabbit@b"]})
@@ -85,7 +99,7 @@ def test_doctor_names_the_queues_that_get_less_than_their_policy_asks(cluster):
         cluster.ctl("n1", "delete_queue", queue)
 
 
-def test_an_existing_queue_survives_its_node_after_sync_queue(cluster):
+def test_an_existing_queue_survives_its_node_after_sync_queue(cluster, healthy_queues):
     fill(cluster, "late")
     mirror(cluster, "late", TWO)
     cluster.ctl("n1", "sync_queue", "late")
@@ -100,7 +114,7 @@ def test_an_existing_queue_survives_its_node_after_sync_queue(cluster):
     cluster.do("await", "n1")
 
 
-def test_removing_the_keys_uncovers_no_other_policy(cluster):
+def test_removing_the_keys_uncovers_no_other_policy(cluster, healthy_queues):
     cluster.ctl("n1", "set_policy", "low", "^all$", '{"max-length": 1}', "--priority", "-1")
     cluster.ctl("n1", "set_operator_policy", "floor", "^all$", json.dumps(TWO))
     assert "all" in [p["name"] for p in cluster.json("n1", "list_policies_with_classic_queue_mirroring")]

@@ -36,6 +36,7 @@ def transcripts():
                        stream_port=cluster.port("n1", "stream"), scenarios=SCENARIOS_OF_3)
 
 
+@pytest.mark.keeps_vhost("the scenarios run once, side by side, and their recordings name the vhost")
 @pytest.mark.parametrize("name", [scenario.__name__ for scenario in SCENARIOS_OF_3])
 def test_warren_answers_as_rabbitmq_3_did(transcripts, name):
     known = [line for scenario, _, lines in SECTIONS if scenario == name for line in lines.splitlines()]

@@ -11,6 +11,7 @@ from turns import TURN_MAX_MS, TURN_MAX_STEPS, no_stall, now_ms
 from waiting import wait_until
 from warren import WORKERS, Cluster
 
+pytestmark = pytest.mark.keeps_vhost("turns are measured beside 20,000 bindings, which take seconds to make")
 # A sanitizer makes costly patterns so slow that a policy for more names would time out.
 QUEUES = [f"{'orders' * 8}{i:03}" for i in range(10 if IS_SANITIZED else 200)]
 LONG_QUEUES = [f"{'a' * 240}{i:03}" for i in range(1 if IS_SANITIZED else 20)]

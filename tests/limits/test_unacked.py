@@ -56,6 +56,7 @@ def test_messages_that_one_consumer_holds_cost_little_memory_and_return(cluster,
     w.check(MEMORY)
 
 
+@pytest.mark.keeps_vhost("it consumes the backlog that the first test's consumer has left")
 def test_they_come_again_flagged_and_in_order_within_the_same_memory(cluster, idle):
     with Watch(cluster, idle) as w:
         load = Load(queue="unacked", no_declare=True, consume_port=cluster.port("n3"), producers=0, prefetch=0, seconds=300, drain=0)

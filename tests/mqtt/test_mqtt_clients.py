@@ -10,7 +10,7 @@ from paho_client import paho_client
 from waiting import wait_until
 from warren import Cluster, top
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.keeps_vhost("the clients go through one kill together")]
 COUNT = 600
 NAMES = ("mqttjs-tcp", "mqttjs-websocket", "paho", "mosquitto")
 

@@ -31,16 +31,23 @@ def connect(node, client_id="", vhost="/", **more):
 
 
 @pytest.fixture(scope="module")
-def node():
+def single():
     with Cluster(1, CONF, env={"WARREN_PROTOCOLS": "mqtt web_mqtt"}) as cluster:
-        api = Api(cluster)
-        api.put("vhosts/quiet")
-        api.put("vhosts/closed")
-        for vhost in ("%2F", "quiet", "closed"):
-            exchange = {"type": "topic", "durable": True, "internal": vhost == "closed"}
-            api.put(f"exchanges/{vhost}/things", exchange)
-        wait_until(lambda: connect(cluster, vhost="closed").connack.reason == 0)
         yield cluster
+
+
+@pytest.fixture
+def node(single):
+    api = Api(single)
+    api.put("vhosts/quiet")
+    api.put("vhosts/closed")
+    for vhost in ("%2F", "quiet", "closed"):
+        exchange = {"type": "topic", "durable": True, "internal": vhost == "closed"}
+        api.put(f"exchanges/{vhost}/things", exchange)
+    wait_until(lambda: connect(single, vhost="closed").connack.reason == 0)
+    yield single
+    for vhost in ("quiet", "closed"):
+        api.expect(204, "DELETE", f"vhosts/{vhost}")
 
 
 def scrape(node):
