@@ -407,17 +407,10 @@ BACKENDS = [internal, oauth2, pytest.param(ldap, marks=pytest.mark.long), http, 
 
 
 @pytest.fixture(scope="module", params=BACKENDS, ids=lambda backend: backend.__name__)
-def prepared(request):
+def node_and_login(request):
     with request.param() as login, Cluster(1, login.conf, env=PROTOCOLS) as node:
         api = Api(node)
         api.put("vhosts/other")
-        for name in ("mine", "read-only", "write-only"):
-            api.put(path("exchanges", "/", name), {"type": "fanout"})
-            api.put(path("queues", "/", name), {"durable": True})
-            api.put(
-                path("queues", "/", f"{name}-stream"),
-                {"durable": True, "arguments": {"x-queue-type": "stream"}},
-            )
         if login.stored:
             password = login.password if "password" in login.stored else "not this one"
             api.put(path("users", login.user), {"password": password, "tags": "management"})
@@ -426,6 +419,20 @@ def prepared(request):
             keys = {"exchange": "amq.topic", "write": f"^{TOPIC_PREFIX}", "read": f"^{TOPIC_PREFIX}"}
             api.put(path("topic-permissions", "/", login.user), keys)
         yield node, login
+
+
+@pytest.fixture
+def prepared(node_and_login):
+    node, login = node_and_login
+    api = Api(node)
+    for name in ("mine", "read-only", "write-only"):
+        api.put(path("exchanges", "/", name), {"type": "fanout"})
+        api.put(path("queues", "/", name), {"durable": True})
+        api.put(
+            path("queues", "/", f"{name}-stream"),
+            {"durable": True, "arguments": {"x-queue-type": "stream"}},
+        )
+    return node, login
 
 
 @pytest.mark.parametrize("probe", PROBES, ids=lambda probe: probe.__name__)

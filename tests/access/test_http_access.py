@@ -53,19 +53,26 @@ BODY = {"tags": "", "password": "p", "value": 1, "users": ["absent"], "node": "n
 
 
 @pytest.fixture(scope="module")
-def users(single):
+def accounts(single):
     single.ctl("n1", "enable", "rabbitmq_tracing")
     admin = Api(single)
-    everything = {"configure": ".*", "write": ".*", "read": ".*"}
-    admin.put("vhosts/own")
-    admin.put("vhosts/other")
     for tag in TAGS:
         admin.put(f"users/{tag}", {"password": "p", "tags": tag})
-        admin.put(f"permissions/own/{tag}", everything)
     admin.put("users/stranger", {"password": "p", "tags": "policymaker"})
-    admin.put("permissions/other/stranger", everything)
     logins = {name: f"{name}:p" for name in (*TAGS, "stranger")} | {"nobody": None}
     return {name: Api(single, login=login) for name, login in logins.items()}
+
+
+@pytest.fixture
+def users(single, accounts):
+    admin, members = Api(single), {"own": TAGS, "other": ["stranger"]}
+    for vhost, names in members.items():
+        admin.put(f"vhosts/{vhost}")
+        for name in names:
+            admin.put(f"permissions/{vhost}/{name}", {"configure": ".*", "write": ".*", "read": ".*"})
+    yield accounts
+    for vhost in members:
+        admin.expect(204, "DELETE", f"vhosts/{vhost}")
 
 
 def status(api, method, route):
@@ -82,6 +89,8 @@ def test_only_the_right_users_get_through(users, method, route):
     allowed = next(who for pattern, who in RULES if re.match(pattern, f"{method} {route}"))
     if ":vhost" not in route and "policymaker" in allowed:
         allowed = allowed | {"stranger"}
+    if method == "DELETE" and ("PUT", route) in ROUTES:
+        status(users["administrator"], "PUT", route)  # So that there is something to delete.
     statuses = {name: status(api, method, route) for name, api in users.items()}
     assert {name for name, code in statuses.items() if code != 401} == allowed, statuses
 

@@ -168,6 +168,7 @@ def test_tags_vhosts_and_topics_have_queries_of_their_own(nodes):
     for vhost in ("staff", "others", "inner,ou=teams"):
         nodes.ctl("n1", "add_vhost", vhost)
         assert logs_in(nodes, "alice", vhost=vhost) == (vhost == "staff")
+        nodes.ctl("n1", "delete_vhost", vhost)
     with connect(nodes, "n1", "/", "alice", "secret") as connection:
         channel = connection.channel()
         channel.confirm_delivery()

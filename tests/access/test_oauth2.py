@@ -27,7 +27,7 @@ ADMINISTRATOR = f"{EVERYTHING} rabbitmq.tag:administrator"
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory):
+def cluster(tmp_path_factory):
     directory = tmp_path_factory.mktemp("keys")
     jwk = {"kty": "oct", "k": jwt.utils.base64url_encode(SECRET.private.encode()).decode()}
     (directory / "shared.json").write_text(json.dumps(jwk))
@@ -38,10 +38,16 @@ def nodes(tmp_path_factory):
         "initial_frame_max = 65536\nstream.initial_frame_max = 65536\n"
     )
     with Cluster(2, conf, env={"WARREN_PROTOCOLS": "stomp mqtt"}) as running:
-        oauth2_cases.prepare(Api(running))
         yield running
         for node in ("n1", "n2"):
             assert "eyJ" not in running.do("logs", node).stdout  # Every token starts like this.
+
+
+@pytest.fixture
+def nodes(cluster):
+    oauth2_cases.prepare(Api(cluster))
+    yield cluster
+    cluster.ctl("n1", "delete_vhost", "shop")
 
 
 def plain(token, user="ignored"):

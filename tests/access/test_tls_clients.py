@@ -47,7 +47,7 @@ def served_serial(node, ca):
 
 
 @pytest.fixture(scope="module")
-def mutual(ca):
+def shared_node(ca):
     box = sandbox.take()
     revoked = ca.issue("revoked")
     conf = (f"{MUTUAL}ssl_options.password = secret\nssl_options.crlfile = {ca.revoke(revoked)}\n"
@@ -56,6 +56,15 @@ def mutual(ca):
         node.revoked = revoked
         yield node.start()
     box.release()
+
+
+@pytest.fixture
+def mutual(shared_node):
+    """Leaves a new vhost for the next test, which own_vhost.py does only on a Cluster."""
+    yield shared_node
+    shared_node.ctl("delete_vhost", "/")
+    shared_node.ctl("add_vhost", "/")
+    shared_node.ctl("set_permissions", "guest", ".*", ".*", ".*")
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])

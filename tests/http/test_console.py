@@ -50,11 +50,13 @@ def browser(cluster, tmp_path_factory):
 @pytest.fixture
 def page(browser):
     """Logged in as guest. The browser logs every failed request, so a test lists those that it causes."""
+    browser.driver.get(browser.origin)
     browser.log_in()
     browser.see("guest", "nav")
     browser.expected = []
     yield browser
     browser.open("")
+    browser.driver.get("about:blank")  # It must not poll while the next test's vhost is made.
     failed = [f"Failed to load resource: .*{cause}" for cause in browser.expected]
     assert [e for e in browser.errors() if not any(re.search(pattern, e) for pattern in failed)] == []
     requests = browser.requests()
@@ -64,6 +66,17 @@ def page(browser):
 
 def declare(api, name, kind="quorum", vhost="/"):
     api.put(path("queues", vhost, name), {"durable": True, "arguments": {"x-queue-type": kind}})
+
+
+@pytest.fixture
+def filled_vhost(api, cluster):
+    """Gives the lists and the definitions something to show."""
+    declare(api, "inbox")
+    api.put("queues/%2F/grouped", {"durable": True, "arguments": {"x-message-group-by": "header:k"}})
+    api.publish("grouped", "m", properties={"headers": {"k": MARKUP}})
+    api.put(path("exchanges", "/", "a/b #?"), {"type": "topic"})
+    with Mqtt(cluster.port("n1", "mqtt")) as device:
+        device.publish(MARKUP, b"on", retain=True)
 
 
 def test_a_queue_is_declared_used_and_deleted_and_its_name_stays_text(page, api):
@@ -392,7 +405,7 @@ def test_an_exchange_routes_by_the_bindings_that_were_added(page, api):
     assert api.get(path("exchanges", "/", "a/b #?", "bindings", "source")) == []
 
 
-def test_the_server_pages_filters_and_sorts_the_queues(page, api):
+def test_the_server_pages_filters_and_sorts_the_queues(page, api, filled_vhost):
     page.expected = [400]
     queues = [{"name": f"many-{i:02}", "vhost": "/", "durable": True, "auto_delete": False,
                "arguments": {"x-queue-type": "classic"}} for i in range(55)]
@@ -442,7 +455,7 @@ def test_a_stomp_client_is_followed_from_its_consumer_to_its_connection_and_clos
     page.see("No client is connected")
 
 
-def test_access_is_administered_exported_and_imported(page, api):
+def test_access_is_administered_exported_and_imported(page, api, filled_vhost):
     page.expected = [400, 404]
     page.open("vhosts")
     page.act("Add virtual host", name="shop", description="first")
@@ -604,7 +617,7 @@ def test_federation_shows_a_links_error_and_never_its_password(page, api, cluste
     origin.delete("vhosts", "origin")
 
 
-def test_a_user_sees_only_what_its_tag_allows_and_is_logged_out_when_deleted(page, api):
+def test_a_user_sees_only_what_its_tag_allows_and_is_logged_out_when_deleted(page, api, filled_vhost):
     api.put("users/clerk", {"password": "p", "tags": "management"})
     api.put("permissions/%2F/clerk", EVERYTHING)
     page.log_in("clerk", "p")
@@ -633,7 +646,7 @@ def test_a_session_ends_when_its_time_is_over(page):
     page.see("Log in")
 
 
-def test_every_page_fits_a_phone_and_the_theme_is_remembered(page, api):
+def test_every_page_fits_a_phone_and_the_theme_is_remembered(page, api, filled_vhost):
     declare(api, "w" * 200, "stream")
     page.click("Dark")
     page.driver.refresh()

@@ -40,11 +40,13 @@ def browser(cluster, tmp_path_factory):
 
 @pytest.fixture
 def page(browser, api):
+    browser.driver.get(browser.origin)
     browser.log_in()
     browser.see("guest", "nav")
     yield browser
     assert browser.texts("main img") == []
     browser.open("definitions")
+    browser.driver.get("about:blank")  # It must not poll while the next test's vhost is made.
     assert browser.errors() == []
     for queue in api.get("queues"):
         api.expect(204, "DELETE", path("queues", queue["vhost"], queue["name"]))

@@ -36,10 +36,12 @@ def browser(cluster, tmp_path_factory):
 
 @pytest.fixture
 def page(browser):
+    browser.driver.get(browser.origin)
     browser.log_in()
     browser.see("guest", "nav")
     yield browser
     assert browser.texts("main img") == []
+    browser.driver.get("about:blank")  # It must not poll while the next test's vhost is made.
     assert [error for error in browser.errors() if "status of 400" not in error] == []
 
 

@@ -30,6 +30,7 @@ def scenario(cluster):
         yield running
 
 
+@pytest.mark.keeps_vhost("the scenario is set up once, in its own vhost, and only read")
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @pytest.mark.parametrize("subject", SUBJECTS)
 def test_an_answer_has_the_fields_of_rabbitmq(cluster, scenario, subject, node):

@@ -7,6 +7,7 @@ from api_scenario import NAME, Scenario
 from http_api import Api
 from waiting import wait_until
 
+pytestmark = pytest.mark.keeps_vhost("the scenario is set up once, in its own vhost, and only read")
 LISTS = """queues exchanges/{v} bindings/{v} exchanges/{v}/events/bindings/source connections
     vhosts/{v}/connections channels connections/{connection}/channels consumers/{v} nodes vhosts users
     users/without-permissions permissions topic-permissions/{v}/{u} policies operator-policies parameters

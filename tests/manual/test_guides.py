@@ -57,6 +57,7 @@ def follow(guide, cluster, adapt, directory):
         variables["connection"].close()
 
 
+@pytest.mark.keeps_vhost("a reader follows one guide after another, so their queues must not clash")
 @pytest.mark.parametrize("guide", [
     pytest.param(g, marks=[pytest.mark.long] if blocks(g, "js") else []) for g in GUIDES
     if blocks(g, *PROGRAMS) and g != STARTS_ITS_OWN_CLUSTER and not g.startswith("operating/")])

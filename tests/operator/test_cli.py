@@ -156,9 +156,10 @@ def test_a_password_from_standard_input_is_taken_whole(single):
 
 # ---- Output ----
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def nasty(single):
     """Routing keys may hold any character; queue names lose their line breaks."""
+    single.declare("n1", "a" * 60 + "!")
     with single.connect("n1") as connection:
         channel = connection.channel()
         channel.exchange_declare("nasty", "direct")
@@ -191,11 +192,11 @@ def test_a_pretty_table_lines_up(nasty):
     assert len(lines) > len(NASTY) and len({len(line) for line in lines}) == 1
 
 
-def test_json_output_is_one_document_for_every_verb_that_only_reads(single):
+def test_json_output_is_one_document_for_every_verb_that_only_reads(nasty):
     prefixes = ("list_", "check_", "is_", "has_", "status", "cluster_status", "ping", "doctor", "memory_",
                 "listeners", "alarms", "metadata_", "server_version", "log_", "version")
     for verb in (v for v in public_verbs() if v.startswith(prefixes)):
-        json.loads(single.ctl("n1", verb, "--formatter", "json", check=False).stdout)
+        json.loads(nasty.ctl("n1", verb, "--formatter", "json", check=False).stdout)
 
 
 def test_the_names_of_rabbitmq_tools_print_its_banners(single, box):
@@ -227,6 +228,7 @@ def test_listener_checks(single):
 # ---- Queues ----
 
 def test_queues_are_filtered_sorted_and_paged(single):
+    single.declare("n1", "unmatched")
     for i, count in enumerate([2, 0, 3, 1]):
         fill(single, f"page-{i}", count)
     assert names(single, "--filter", "^PAGE-", "--sort", "messages") == [f"page-{i}" for i in (1, 3, 0, 2)]
@@ -235,6 +237,7 @@ def test_queues_are_filtered_sorted_and_paged(single):
 
 
 def test_drops_and_traffic_are_counted_by_queue(single):
+    single.declare("n1", "unmatched")
     fill(single, "short", 5, {"x-queue-type": "classic", "x-max-length": 2})
     single.ctl("n1", "purge_queue", "short")
     query = {"name": "short", "exact": True}
@@ -244,6 +247,7 @@ def test_drops_and_traffic_are_counted_by_queue(single):
 
 
 def test_rates_follow_the_traffic(single):
+    single.declare("n1", "unmatched")
     single.declare("n1", "busy")
     with single.connect("n1") as connection:
         channel = connection.channel()
@@ -257,11 +261,12 @@ def test_rates_follow_the_traffic(single):
 
 def test_delete_queue_honours_its_conditions(single):
     fill(single, "full", 1, {"x-queue-type": "classic"})
+    before = ask(single, {"verb": "local_metrics"})["object"]["churn"]["queue_deleted"]
     assert single.ctl("n1", "delete_queue", "full", "--if-empty", check=False).returncode == 69
     assert "with 1 ready messages" in single.ctl("n1", "delete_queue", "full").stdout
     assert single.ctl("n1", "delete_queue", "full", check=False).returncode == 64
     churn = ask(single, {"verb": "local_metrics"})["object"]["churn"]
-    assert churn["queue_declared"] >= churn["queue_created"] >= churn["queue_deleted"] > 0
+    assert churn["queue_declared"] >= churn["queue_created"] >= churn["queue_deleted"] > before
 
 
 def test_only_one_of_two_consumers_with_the_same_tag_is_active(single):
@@ -277,12 +282,18 @@ def test_only_one_of_two_consumers_with_the_same_tag_is_active(single):
 
 @pytest.fixture(scope="module")
 def users(single):
-    single.ctl("n1", "add_vhost", "private")
     for tag in ("untagged", "management", "policymaker", "monitoring", "administrator"):
         single.ctl("n1", "add_user", tag, "secret")
         single.ctl("n1", "set_user_tags", tag, tag)
         single.ctl("n1", "set_permissions", tag, "^mine", "^mine", "^mine")
     return single
+
+
+@pytest.fixture
+def private_vhost(single):
+    single.ctl("n1", "add_vhost", "private")
+    yield
+    single.ctl("n1", "delete_vhost", "private")
 
 
 @pytest.mark.parametrize("command, allowed", [
@@ -294,7 +305,8 @@ def users(single):
     ("local_leaders 0", "administrator"),
     ("check_ready", "nobody untagged management policymaker monitoring administrator"),
 ])
-def test_tags_and_vhosts_decide_who_may_run_a_verb(users, command, allowed):
+def test_tags_and_vhosts_decide_who_may_run_a_verb(users, private_vhost, command, allowed):
+    users.declare("n1", "theirs")
     for user in ("nobody", "untagged", "management", "policymaker", "monitoring", "administrator"):
         done = users.ctl("n1", "--as", user, *command.split(), check=False)
         assert done.returncode == (0 if user in allowed.split() else 69), user

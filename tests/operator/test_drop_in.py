@@ -166,6 +166,7 @@ def test_rabbitmqadmin_declares_what_testcontainers_for_java_does(single, admin)
 def test_rabbitmqadmin_lists_purges_deletes_exports_and_imports(single, admin, tmp_path):
     api = Api(single)
     api.put("vhosts/lists")
+    single.declare("n1", "in another vhost")
     assert admin("-V", "lists", "list", "queues") == "No items\n"
     admin("-V", "lists", "declare", "queue", "name=jobs")
     admin("-V", "lists", "declare", "binding", "source=amq.direct", "destination=jobs")

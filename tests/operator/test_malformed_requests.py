@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 import sandbox
-from http_api import Api
 from warren import Cluster
 
 LONG, LONGER = "x" * 256, "x" * 66000
@@ -36,12 +35,17 @@ def running():
 
 @pytest.fixture
 def node(running):
+    running.declare("n1", "q")
+    with running.connect("n1") as connection:
+        channel = connection.channel()
+        channel.tx_select()
+        for _ in range(100):  # Some requests take messages away.
+            channel.basic_publish("", "q", b"m")
+        channel.tx_commit()
+    yield running
     if running.ctl("n1", "ping", check=False).returncode != 0:  # One failure must not hide the others.
         running.do("start", "n1")
         running.do("await", "n1")
-    running.declare("n1", "q")
-    Api(running).publish("q", "m")
-    return running
 
 
 def ask(node, request):
@@ -104,6 +108,8 @@ def variants_of(entry):
 @pytest.mark.parametrize("verb", ENTRIES)
 def test_a_users_entry_may_have_any_value_in_any_field(node, verb):
     request = {"verb": verb, "args": [], "caller": {"user": "guest", "via": "HTTP", "address": "127.0.0.1"}}
-    assert ask(node, {**request, "body": json.dumps(ENTRIES[verb])})["exit"] == 0
+    # Published and rejected messages get a route. An earlier test may have narrowed the permission.
+    for step in ("put_topic_permission", "put_binding", "put_policy", verb):
+        assert ask(node, {**request, "verb": step, "body": json.dumps(ENTRIES[step])})["exit"] == 0
     for entry in variants_of(ENTRIES[verb]):
         assert "exit" in ask(node, {**request, "body": json.dumps(entry)})

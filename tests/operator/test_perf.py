@@ -62,6 +62,7 @@ def test_refusals_over_amqp_1_0_are_reported(cluster):
     assert (got["confirmed"], got["nacked"]) == (5, 15)
     done = run("-h", address, "-u", "absent", "-p")
     assert done.returncode == 1 and "amqp:not-found" in done.stderr
+    assert not [name for name in queues(cluster) if name.startswith("warren-perf")]
 
 
 def test_named_queues_are_filled_kept_and_drained_by_another_run(cluster):
@@ -85,6 +86,7 @@ def test_refused_messages_are_counted_as_nacked(cluster):
     limit = "x-max-length=5,x-overflow=reject-publish"
     got = result("-h", uri(cluster), "-qa", limit, "-y", 0, "-C", 20, "-c", 1)
     assert (got["confirmed"], got["nacked"]) == (5, 15)
+    assert not [name for name in queues(cluster) if name.startswith("warren-perf")]
 
 
 def test_tls_is_used_and_the_broker_is_verified(box, tmp_path):
