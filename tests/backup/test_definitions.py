@@ -26,6 +26,7 @@ SECTIONS = (
     "queues",
     "bindings",
 )
+uses_the_import = pytest.mark.keeps_vhost("one import into a new cluster is checked, and then repeated")
 
 
 def export(cluster, *options, node="n1"):
@@ -71,6 +72,7 @@ def migrated():
         yield running
 
 
+@uses_the_import
 def test_an_export_of_rabbitmq_comes_back_as_it_went_in(migrated):
     original = json.loads((SAMPLES / "rabbitmq-4.3.json").read_text())
     assert sum(len(original[s]) for s in SECTIONS) >= 200
@@ -79,6 +81,7 @@ def test_an_export_of_rabbitmq_comes_back_as_it_went_in(migrated):
     assert len(warnings) == 3 and all("no exchange 'x-internal'" in line for line in warnings)
 
 
+@uses_the_import
 @pytest.mark.parametrize("user", ["sha256-user", "sha512-user", "md5-user", "zoë"])
 def test_its_users_log_in_with_their_old_passwords(migrated, user):
     with connect(migrated, "n1", "café/test", user, f"secret of {user}") as connection:
@@ -90,6 +93,7 @@ def test_its_users_log_in_with_their_old_passwords(migrated, user):
     assert migrated.ctl("n1", "authenticate_user", user, "guess", check=False).returncode == 65
 
 
+@uses_the_import
 def test_importing_again_changes_nothing(migrated):
     before = export(migrated)
     windows = (

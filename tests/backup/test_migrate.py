@@ -384,8 +384,8 @@ def test_only_the_named_authority_is_trusted_and_an_address_is_checked(target, b
     ("http://mover@{host}", ["-p", "absent"], 65, "no vhost 'absent'"),
     ("http://guest:guest@{itself}", [], 65, "the cluster that is migrated into"),
 ])
-def test_bad_input_is_named_without_the_password(source, target, url, options, code, text):
-    migration = Migration(source, target, "bad-input")
+def test_bad_input_is_named_without_the_password(source, target, tmp_path, url, options, code, text):
+    migration = Migration(source, target, tmp_path.name)
     done = migration.call(*options, url=url.format(host=migration.host, unused=target.sandbox.spare_port(),
                                                    itself=f"127.0.0.1:{target.port('n1', 'http')}"))
     assert done.returncode == code and text in done.stderr, done.stderr

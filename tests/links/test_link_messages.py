@@ -182,7 +182,8 @@ def test_an_application_property_named_cc_does_not_stop_a_link(here, there, link
     with session(here) as client:
         message = amqp10.message(b"m", application_properties={"CC": "boss@example.com"})
         client.publish(client.sender("/exchanges/amq.fanout"), message)
-    wait_until(lambda: there.ready("out") or [k for k in here.api.get("links") if k["state"] == "down"])
+    wait_until(lambda: there.ready("out") or [
+        k for k in here.api.get("links") if k["state"] == "down" and k["vhost"] in (here.vhost, there.vhost)])
     assert there.ready("out") == 1
 
 

@@ -15,7 +15,8 @@ from shovels import ShovelSite
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, report_time
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long,
+              pytest.mark.keeps_vhost("the last test checks the static shovel after all kills and drains")]
 NODES = ["n1", "n2", "n3"]
 
 

@@ -597,8 +597,8 @@ def test_a_redelivery_gets_the_same_id(near, far):
     ({"dest_protocol": "amqp10", "dest_queue": None, "dest_address": "a", "dest_properties": {"to": 1}},
      "'to' in"),
 ])
-def test_a_wrong_definition_is_refused_by_name(near_node, keys, text):
-    site = ShovelSite(near_node, "refusals")
+def test_a_wrong_definition_is_refused_by_name(near_node, tmp_path, keys, text):
+    site = ShovelSite(near_node, tmp_path.name)
     answer = site.try_shovel("s", **({"src_uri": site.local, "src_queue": "in", "dest_uri": site.local,
                                       "dest_queue": "out"} | keys))
     assert answer.status == 400 and "Validation failed" in answer.body["reason"]
@@ -635,6 +635,7 @@ def test_a_static_shovel_runs_from_the_configuration(near_node):
         return next((r for r in site.api.get("shovels") if r["name"] == "fixed" and r["state"] == "running"),
                     None)
 
+    wait_until(lambda: "fixed-in" in site.names("queues", ""), "the source")
     first = wait_until(row)
     assert (first["type"], first["dest_uri"]) == ("static", "amqp://")
     site.fill("fixed-in", [b"m"])

@@ -25,10 +25,16 @@ def await_state(cluster, state):
 
 
 @pytest.fixture(scope="module")
-def cluster():
+def shared_cluster():
     with Cluster(3, PLUGIN, env={"WARREN_PROTOCOLS": "mqtt stomp"}) as running:
-        await_state(running, "idle")
         yield running
+
+
+@pytest.fixture
+def cluster(shared_cluster):
+    """The nodes declare the exchange a moment after its vhost is created."""
+    await_state(shared_cluster, "idle")
+    return shared_cluster
 
 
 @contextlib.contextmanager

@@ -12,7 +12,8 @@ from metrics import Prometheus, Scrape
 from stream_client import StreamClient
 from waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long,
+              pytest.mark.keeps_vhost("the nodes' counters must show exactly one run of the clients")]
 NODES = ("n1", "n2", "n3")
 MONITORING = Path(sandbox.TOP, "deploy/monitoring")
 RULES = yaml.safe_load((MONITORING / "alerts.yml").read_text())["groups"][0]["rules"]

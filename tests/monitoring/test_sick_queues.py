@@ -23,6 +23,7 @@ QUEUES = ("quorum", "classic")
 MANY = 10 * BACKLOG
 numbers = itertools.count()
 pytestmark = pytest.mark.long
+reads_the_ward = pytest.mark.keeps_vhost("the sick queues are made once, and need time to get a history")
 
 
 @pytest.fixture(scope="module")
@@ -243,6 +244,7 @@ def test_a_common_sickness_is_named(cluster, make, check, holder, kind):
     cluster.ctl("n1", "delete_queue", patient.name)
 
 
+@reads_the_ward
 @pytest.mark.parametrize("make, check, holder, kind", TABLE)
 def test_every_node_names_the_sickness(ward, make, check, holder, kind):
     cluster, patients = ward
@@ -262,6 +264,7 @@ def test_every_node_names_the_sickness(ward, make, check, holder, kind):
             assert shown == finding["consumer"]["last_acknowledged_at"] // 1000 > time.time() - 600
 
 
+@reads_the_ward
 def test_all_nodes_give_one_answer_whose_advice_removes_nothing(ward):
     cluster, patients = ward
 
@@ -400,6 +403,7 @@ def test_bad_input_is_refused(cluster, arguments, words):
 def test_a_tenant_learns_nothing_of_other_vhosts_and_silences_nothing(cluster):
     cluster.ctl("n1", "add_user", "tenant", "secret")
     cluster.ctl("n1", "set_user_tags", "tenant", "management")
+    await_about(cluster, filled_queue(cluster, Amqp09, "classic", "parked", MANY), "unconsumed")
     queue = filled_queue(cluster, Amqp09, "stream", "foreign", 10)
     tenant = Api(cluster, "n1", "tenant:secret")
     with Amqp09(cluster, "n2", queue, "stream"):

@@ -47,7 +47,7 @@ def work(side, turn):
 def test_changed_packets_harm_no_node_and_no_other_vhost(first_site, second_site, answers):
     seed = int(os.environ.get("GARBLED_SEED", 1))
     rng, changed = random.Random(seed), []
-    bystanders = [Side(site, "bystander") for site in (first_site, second_site)]
+    bystanders = [Side(site, f"bystander-{answers}") for site in (first_site, second_site)]
     for side in bystanders:
         side.queue("quorum")
         side.publish("", "quorum", b"untouched")
