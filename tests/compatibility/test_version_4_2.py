@@ -48,12 +48,12 @@ def check_scenarios(port, ctl):
 @pytest.fixture(scope="module")
 def old():
     with Cluster(1, conf="default_queue_type = classic\n") as cluster:
-        Api(cluster).expect(204, "PUT", "vhosts/%2F", {"compatibility": 4.2})
         yield cluster
 
 
 @pytest.mark.long
 def test_warren_answers_as_rabbitmq_4_2_did(old):
+    Api(old).expect(204, "PUT", "vhosts/%2F", {"compatibility": 4.2})
     check_scenarios(old.port("n1"), lambda *words: old.ctl("n1", "-q", *words))
 
 

@@ -22,7 +22,7 @@ from warren import PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, check_
 IMAGE, BASE, NODES = "warren-compose-test", "warren-compose-test-base", ("n1", "n2", "n3")
 DROP_IN, DERIVED, PREVIOUS = (f"{IMAGE}-{kind}" for kind in ("drop-in", "derived", "previous"))
 ADDED_BYTES_MAX = 40 * 1000 * 1000  # On top of the base.
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.timeout(3600), pytest.mark.keeps_vhost("steps in the life of one cluster")]
 
 
 class NoEngine(Exception):

@@ -142,6 +142,8 @@ class NetCluster(Cluster):
             for n in self.names():
                 self.wait_up(n)
                 self.ctl(n, "-q", "await_online_nodes", str(self.nodes), "--timeout", "60")
+            Cluster.running.add(self)
+            stack.callback(Cluster.running.discard, self)
             self.stack = stack.pop_all()
         return self
 

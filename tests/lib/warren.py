@@ -71,6 +71,8 @@ def with_workers(conf):
 class Cluster:
     """The local cluster (deploy/local-cluster). A context manager: up on entry, down on exit."""
 
+    running = set()
+
     def __init__(self, nodes=3, conf=None, env=None):
         self.nodes = nodes
         self.sandbox = sandbox.take()
@@ -99,9 +101,11 @@ class Cluster:
         except BaseException:
             self.__exit__(*sys.exc_info())
             raise
+        Cluster.running.add(self)
         return self
 
     def __exit__(self, kind, value, tb):
+        Cluster.running.discard(self)
         if kind:
             print(self.log_ends())
         crashes = failed_assertions(*glob.glob(f"{glob.escape(self.root)}/n*.log"))

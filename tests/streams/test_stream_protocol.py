@@ -226,7 +226,6 @@ def test_partitions_come_in_binding_order_from_every_node(cluster, client):
     for node in NODES:
         with connect(cluster, node) as asking:
             assert asking.partitions("ordered") == (Code.OK, names)
-    # Leaders go to the nodes that lead least, which after the other tests need not include this one.
     assert len({topology.leader for topology in client.metadata(*names).values()}) >= 2
     assert client.delete_super_stream("ordered") == Code.OK
 
