@@ -45,6 +45,11 @@ def generalise(value, name=""):
     return value if isinstance(value, (int, float, type(None))) else repr(value)
 
 
+def await_event_exchange(cluster):
+    """The nodes declare it a moment after its vhost is created."""
+    wait_until(lambda: {"name": EVENTS} in cluster.json("n1", "list_exchanges", "name"), "the event exchange")
+
+
 class Listener:
     """A queue that is bound to an exchange."""
 

@@ -18,7 +18,7 @@ import amqp10_client
 import doctor
 import stomp_raw
 import stream_client
-from event_scenario import ALL, EVENTS, TRACE, Listener, connect
+from event_scenario import ALL, EVENTS, TRACE, Listener, await_event_exchange, connect
 from http_api import Api, path
 from metrics import Scrape
 from mqtt_raw import Mqtt
@@ -397,6 +397,7 @@ def test_events_are_dropped_and_counted_while_their_vhost_is_over_quota(cluster)
     def dropped():
         return Scrape(cluster.port("n1", "prometheus")).total("warren_events_dropped_total")
 
+    await_event_exchange(cluster)
     with Listener(cluster, EVENTS, "user.created") as events:
         api.expect(204, "PUT", quota, {"max-messages": 0})
         try:
@@ -471,6 +472,7 @@ def test_the_rate_of_a_user_covers_all_protocols_and_ends_with_the_quota(cluster
 
 def test_use_and_state_are_listed_measured_logged_and_announced(cluster, tenant):
     quota = {"max-messages": 2, "publish-rate-per-node": 1}
+    await_event_exchange(cluster)
     with Listener(cluster, EVENTS, "quota.#") as events:
         cluster.ctl("n2", "set_quota", "-p", tenant.name, json.dumps(quota))
         cluster.await_log("n2", "set_quota")

@@ -13,7 +13,7 @@ import pytest
 import doctor
 from amqp10_client import Client as Amqp10
 from dead_letters import declare, publish, ready, take_all, wait_for_ready
-from event_scenario import EVENTS, Listener
+from event_scenario import EVENTS, Listener, await_event_exchange
 from http_api import Api, path
 from metrics import Scrape
 from waiting import wait_until
@@ -204,6 +204,7 @@ def test_pausing_and_resuming_need_the_configure_permission(cluster, channel):
 def test_each_change_is_an_event_also_at_the_deadline(cluster, channel, api):
     declare(channel, "watched")
     target = known(api, "watched")
+    await_event_exchange(cluster)
     with Listener(cluster, EVENTS, "queue.paused") as listener:
         listener.channel.queue_bind(listener.queue, EVENTS, "queue.resumed")
         wait_until(lambda: {node["state"] for node in api.get("event-status")} == {"running"})
