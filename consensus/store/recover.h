@@ -32,6 +32,7 @@ struct finding {
     struct config_at *configs;  // In the window, ascending.
     uint32_t configs_count;
     uint64_t window_bytes;
+    uint64_t window_entries;  // Those counted in window_bytes, including any that were cut later.
 };
 
 struct found_run {

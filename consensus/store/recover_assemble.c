@@ -478,6 +478,16 @@ static bool needs_damaged_entry(const struct finding *f)
     return false;
 }
 
+// The WAL also has entries that the snapshot covers. Each entry counts with the average size.
+static uint64_t bytes_above_snapshot(const struct finding *f)
+{
+    const uint64_t snapshot = glog_snapshot_index(f->log);
+    if (f->log->last <= snapshot || f->window_entries == 0) {
+        return 0;
+    }
+    return f->window_bytes / f->window_entries * min_u64(f->log->last - snapshot, f->window_entries);
+}
+
 static void report(struct recovery *r, struct finding *f, const struct found_run *runs, uint32_t count,
                    store_group_fn *each, void *each_ctx)
 {
@@ -511,7 +521,7 @@ static void report(struct recovery *r, struct finding *f, const struct found_run
     out.has_damaged_entry = needs_damaged_entry(f);
     out.is_hiding = f->is_hiding || r->is_corrupt;
     out.replica_id = g->replica_id;
-    g->bytes_since = g->last > out.snapshot_index ? f->window_bytes : 0;
+    g->bytes_since = bytes_above_snapshot(f);
     each(each_ctx, &out);
     buf_deinit(&terms);
 }

@@ -388,6 +388,7 @@ static enum rc replay_entry(struct finding *f, const struct wal_recovered *e, ui
     glog_window_push(g, ref);
     g->last = index;
     f->window_bytes += record_size(e->record.len);
+    f->window_entries++;
     if (f->terms_count == 0 || f->terms[f->terms_count - 1].term != e->record.term) {
         if (f->terms_count == f->terms_cap) {
             f->terms_cap = f->terms_cap == 0 ? 2 : f->terms_cap * 2;
@@ -443,7 +444,7 @@ static void replay_reset(struct finding *f)
 {
     finding_cut(f, 1);
     f->log->last = 0;
-    f->window_bytes = 0;
+    f->window_bytes = f->window_entries = 0;
 }
 
 enum rc recover_record(void *ctx, const struct wal_recovered *e)

@@ -257,6 +257,19 @@ START_TEST(a_member_whose_flush_is_far_behind_keeps_only_a_large_backlog)
 }
 END_TEST
 
+START_TEST(a_restart_does_not_inflate_the_size_of_a_backlog_in_the_wal)
+{
+    start();
+    publish(1, 40);
+    snapshot(3, 0);
+    publish(1, 2);
+    crash(3);
+    restart(3);
+    ck_assert_uint_gt(log_at(3, 0)->window_count, 40);
+    ck_assert_double_eq_tol((double)glog_bytes_between(log_at(3, 0), 1, UINT64_MAX), 42 * RECORD, 4 * RECORD);
+}
+END_TEST
+
 START_TEST(many_small_backlogs_are_not_all_sent_again_when_the_flush_is_far_behind)
 {
     enum { GROUPS = 20, EACH = 200 };
@@ -757,6 +770,7 @@ int main(void)
     tcase_add_loop_test(t, a_restarted_member_is_sent_exactly_what_it_missed, 0, 2);
     tcase_add_test(t, a_member_that_was_cut_off_keeps_the_entries_in_its_open_wal_file);
     tcase_add_loop_test(t, a_member_whose_flush_is_far_behind_keeps_only_a_large_backlog, 0, 2);
+    tcase_add_test(t, a_restart_does_not_inflate_the_size_of_a_backlog_in_the_wal);
     tcase_add_test(t, many_small_backlogs_are_not_all_sent_again_when_the_flush_is_far_behind);
     tcase_add_loop_test(t, everything_is_sent_unless_both_ends_have_reached_the_level, 0, 2);
     tcase_add_test(t, an_entry_that_only_the_leader_still_reads_is_not_missed);
