@@ -158,3 +158,17 @@ def test_a_poison_message_does_not_take_its_neighbours_along(cluster, worker):
         bodies.close()
     await_counts(cluster, queue, 9, 1)
     assert b"".join(itertools.islice(worker(cluster, queue), 9)) == b"123456789"
+
+
+def test_the_log_tells_of_suspects_that_a_waiting_consumer_never_fails_with_alone(cluster):
+    cluster.declare("n1", "batches", QUORUM)
+    fill(cluster, "n1", "batches", 100)
+    for _ in range(16):
+        work_without_prefetch(cluster, "batches", 100, 0)
+        await_counts(cluster, "batches", 100, 0)
+    # The timeout ends the search early, which would otherwise go on for minutes.
+    client = login(cluster, "n2")
+    client.send(1, "basic.consume", queue="batches", arguments={"x-consumer-timeout": 200})
+    cluster.await_log("n1", "possible poison message")
+    client.drop()
+    assert cluster.queue_row("n1", "batches", "dropped")["dropped"]["delivery_limit"] == 0

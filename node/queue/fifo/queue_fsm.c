@@ -26,7 +26,7 @@ void queue_effects_init(struct queue_effects *fx)
 void queue_effects_reset(struct queue_effects *fx)
 {
     fx->count = 0;
-    fx->poisoned = fx->removed = 0;
+    fx->poisoned = fx->delayed_suspects = fx->removed = 0;
     fx->arrival.ref = 0;
     fx->has_dropped_annotations = fx->has_refused_copy = false;
     fx->round++;

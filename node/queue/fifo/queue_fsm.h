@@ -246,6 +246,7 @@ struct queue_effects {
     uint32_t count, cap;
     uint64_t round;
     uint32_t poisoned;  // Messages that were dropped at the delivery limit in this round.
+    uint32_t delayed_suspects;  // Messages that the search for a poison message has delayed in this round.
     uint32_t removed;   // Messages that QUEUE_COMMAND_REMOVE took out in this round.
     struct queue_arrival arrival;  // Of this round.
     bool has_dropped_annotations;  // In this round, because of QUEUE_ADDED_BYTES_MAX.

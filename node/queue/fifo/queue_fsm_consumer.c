@@ -373,14 +373,9 @@ static void settle_one(struct queue_fsm *f, struct queue_unsettled *u, enum queu
     }
 }
 
-void queue_consumer_settle_range(struct queue_fsm *f, struct queue_fsm_consumer *c,
-                                 const struct queue_settle_wire *w, bool is_requeue, struct queue_effects *fx)
+static void settle_held(struct queue_fsm *f, struct queue_fsm_consumer *c, const struct queue_settle_wire *w,
+                        bool is_requeue, struct queue_effects *fx)
 {
-    if (w->how == QUEUE_RETURN && !is_requeue) {
-        queue_poison_consumer_failed(f, c, w->first, w->last, true, fx);
-    } else if (queue_fsm_seeks_poison(f) && (w->how == QUEUE_UNSEEN || w->how == QUEUE_WITHHELD)) {
-        queue_poison_unseen(f, c, w->first, w->last);
-    }
     const uint32_t returned_before = f->returns.count;
     for (uint32_t i = lower_bound(c, w->first); i < c->len && c->unsettled[i].number <= w->last; i++) {
         if (c->unsettled[i].ref != 0) {
@@ -392,6 +387,17 @@ void queue_consumer_settle_range(struct queue_fsm *f, struct queue_fsm_consumer 
         queue_returns_put_first(&f->returns, f->returns.count - returned_before);
     }
     give_memory_back(c);
+}
+
+void queue_consumer_settle_range(struct queue_fsm *f, struct queue_fsm_consumer *c,
+                                 const struct queue_settle_wire *w, bool is_requeue, struct queue_effects *fx)
+{
+    if (w->how == QUEUE_RETURN && !is_requeue) {
+        queue_poison_consumer_failed(f, c, w->first, w->last, false, fx);
+    } else if (queue_fsm_seeks_poison(f) && (w->how == QUEUE_UNSEEN || w->how == QUEUE_WITHHELD)) {
+        queue_poison_unseen(f, c, w->first, w->last);
+    }
+    settle_held(f, c, w, is_requeue, fx);
 }
 
 void queue_consumer_settled(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx)
@@ -416,18 +422,17 @@ void queue_consumer_time_out(struct queue_fsm *f, struct queue_fsm_consumer *c, 
 {
     const bool is_counted = queue_rules_of(&f->settings)->counts_nacks != 0;
     queue_rejections_apply(f, c, fx);
-    if (!is_counted) {
-        queue_poison_consumer_failed(f, c, 0, last, false, fx);
-    }
+    queue_poison_consumer_failed(f, c, 0, last, true, fx);
     const struct queue_settle_wire w = {.last = last, .how = is_counted ? QUEUE_RETURN : QUEUE_RELEASE};
-    queue_consumer_settle(f, c, &w, fx);
+    settle_held(f, c, &w, false, fx);
+    queue_consumer_settled(f, c, fx);
 }
 
 void queue_consumer_end(struct queue_fsm *f, struct queue_fsm_consumer *c, bool is_failed, struct queue_effects *fx)
 {
     queue_rejections_apply(f, c, fx);
     if (is_failed) {
-        queue_poison_consumer_failed(f, c, 0, UINT64_MAX, true, fx);
+        queue_poison_consumer_failed(f, c, 0, UINT64_MAX, false, fx);
     }
     for (uint32_t i = c->start; i < c->len; i++) {
         if (c->unsettled[i].ref != 0) {

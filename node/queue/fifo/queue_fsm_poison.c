@@ -13,23 +13,27 @@
 // If a failure comes no earlier than the last one, the poison takes longer to act than the wait. The next
 // trial then waits four times as long, and begins with the watched message.
 //
-// A consumer that acts only on full batches never fails alone, however long the wait is. So once the wait is
-// long, the search also halves the batches that fail. Of the messages that have failed most, half go first
-// again, and all the others go to the back of the queue. The poison message is in every batch that fails, so
-// its count pulls ahead of all others, and each gain of that lead stands for a failure alone.
+// A consumer that acts only on full batches never fails alone, however long the wait is, so none of its
+// messages may be dropped. Once a long wait has not helped, the queue therefore stops the rounds and delays
+// each suspect that fails, each for a different time. Other messages go on, and the sound suspects return
+// into other batches than the poison. Only the watched message is still tried alone, whenever it has returned
+// and failed again.
 #include "node/queue/fifo/queue_fsm_poison.h"
 #include "node/base/feature.h"
+#include "node/base/map.h"
 #include "node/base/minmax.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_fsm_passive.h"
-#include "node/queue/fifo/queue_word.h"
 #include <stdlib.h>
 
 enum {
     ROUND_MAX = 4096,          // Messages. It bounds `order`.
     EXTENSIONS_MAX = 8,        // The wait is then 18 hours, which is beyond a usual consumer timeout.
-    HALVING_EXTENSIONS = 2,    // A consumer that ends its batches by a timer has had 16 s to fail alone.
-    HALVINGS_MAX = 24,         // They suffice for a batch of 65,536. A longer wait is tried after them.
+    ROUND_EXTENSIONS = 2,      // Rounds hold up the whole queue, so they end after a wait of 16 s.
+    TIMER_EXTENSIONS = 4,      // A consumer that ends its batches by a timer gets 256 s to fail alone.
+    DELAY_WAITS = 8,           // Suspects are delayed for up to so many waits,
+    DELAY_MAX_MS = 3600000,    // and at most this long.
     CONSUMERS_EXAMINED = 256,  // In looking for one that holds nothing, from the last to have become ready.
 };
 
@@ -45,13 +49,12 @@ struct queue_poison {
     uint32_t watched_failures;
     uint64_t accused;  // Likewise, of the last one that failed alone.
     uint32_t lone_failures;
-    uint8_t extensions;   // How often the wait has been made longer.
-    bool has_tried;       // A trial has delivered something with this wait and this watched message.
-    bool restricts_gets;  // The client that failed takes its messages by basic.get.
-
-    uint8_t halvings;  // How many more failures may halve their batch; 0 while the search does not do that.
-    uint64_t kept;  // The log index of the first message that the last halving has kept, or 0 if it has left.
-    uint32_t lead;  // The most by which the failures of `accused` have exceeded all others of its batch.
+    uint8_t extensions;    // How often the wait has been made longer.
+    bool has_tried;        // A trial has delivered something with this wait and this watched message.
+    bool restricts_gets;   // The client that failed takes its messages by basic.get.
+    bool delays_suspects;  // Rounds have not found the poison. It lasts as long as `watched`.
+    bool has_hung;         // The watched message last failed by a timeout that no trial had caused.
+    int64_t delivered_ms;  // When the watched message was last delivered.
 
     uint64_t left;       // Messages that this trial has still to deliver.
     uint64_t passed;     // Messages of its earlier rounds.
@@ -97,10 +100,19 @@ static struct queue_poison *make_poison(struct queue_fsm *f)
     return extra->poison;
 }
 
+static int64_t wait_ms(const struct queue_poison *p)
+{
+    return (int64_t)QUEUE_POISON_WAIT_MS << (2 * p->extensions);
+}
+
+static int64_t time_after(const struct queue_fsm *f, int64_t ms)
+{
+    return f->stamp_ms < QUEUE_TIME_MAX - ms ? f->stamp_ms + ms : QUEUE_TIME_MAX;
+}
+
 static void restart_wait(const struct queue_fsm *f, struct queue_poison *p)
 {
-    const int64_t wait_ms = (int64_t)QUEUE_POISON_WAIT_MS << (p->halvings > 0 ? 0 : 2 * p->extensions);
-    p->until_ms = f->stamp_ms < QUEUE_TIME_MAX - wait_ms ? f->stamp_ms + wait_ms : QUEUE_TIME_MAX;
+    p->until_ms = time_after(f, wait_ms(p));
 }
 
 // ---- rounds ----
@@ -128,7 +140,7 @@ static bool is_round_over(const struct queue_fsm *f)
 static void end_trial(struct queue_poison *p)
 {
     p->phase = WATCHING;
-    p->left = p->kept = p->given = 0;
+    p->left = p->given = 0;
     buf_deinit(&p->order);
 }
 
@@ -139,7 +151,7 @@ void queue_poison_review(struct queue_fsm *f)
         p->passed += p->given;
         p->given = 0;
     }
-    if (!queue_fsm_has_deliverable(f) && p->kept == 0) {
+    if (!queue_fsm_has_deliverable(f)) {
         p->left = 0;  // The others have expired or were taken by gets.
     }
     if (p->left == 0 && p->given == 0) {
@@ -221,6 +233,9 @@ bool queue_poison_allows_get(const struct queue_fsm *f, const struct queue_fsm_c
 void queue_poison_delivered(struct queue_fsm *f, const struct queue_fsm_consumer *c)
 {
     struct queue_poison *p = f->extra->poison;
+    if (queue_ref_index(c->unsettled[c->len - 1].ref) == p->watched) {
+        p->delivered_ms = f->stamp_ms;
+    }
     if (p->left == 0) {
         return;
     }
@@ -243,16 +258,15 @@ void queue_poison_delivered(struct queue_fsm *f, const struct queue_fsm_consumer
 void queue_poison_message_left(struct queue_fsm *f, uint64_t index)
 {
     struct queue_poison *p = f->extra->poison;
+    if (index == p->watched) {
+        // If it was sound, the other suspects need the same wait, or a batch's timer would hide them again.
+        p->extensions = index == p->accused ? 0 : (uint8_t)min_u32(p->extensions, ROUND_EXTENSIONS);
+        p->watched = 0;
+        p->delays_suspects = false;
+        restart_wait(f, p);
+    }
     if (index == p->accused) {
         p->accused = 0;
-    }
-    if (index == p->kept) {
-        p->kept = p->left = 0;
-    }
-    if (index == p->watched) {
-        p->watched = 0;
-        p->extensions = 0;
-        restart_wait(f, p);
     }
 }
 
@@ -299,7 +313,6 @@ static void watch(struct queue_poison *p, const struct queue_unsettled *u)
 {
     if (p->watched != queue_ref_index(u->ref)) {
         p->watched = queue_ref_index(u->ref);
-        p->extensions = 0;
         p->has_tried = false;
     }
     p->watched_failures = u->failed;
@@ -344,7 +357,6 @@ static void begin_trial(struct queue_fsm *f, const struct failure *e, uint64_t f
 {
     struct queue_poison *p = f->extra->poison;
     const uint32_t held = e->consumer->held, returned = f->returns.count;
-    p->kept = p->halvings = 0;
     p->order.len = 0;
     return_suspects(f, e, first, last);
     return_suspects(f, e, 0, UINT64_MAX);
@@ -357,14 +369,12 @@ static void begin_trial(struct queue_fsm *f, const struct failure *e, uint64_t f
 }
 
 // Returns true if the message is to be dropped.
-static bool accuse(struct queue_poison *p, const struct failure *e, const struct queue_unsettled *u)
+static bool accuse(struct queue_poison *p, const struct queue_unsettled *u)
 {
     const uint64_t index = queue_ref_index(u->ref);
     p->lone_failures = index == p->accused ? p->lone_failures + 1 : 1;
     p->accused = index;
-    // A timeout that does not count would never take the message over the limit.
-    const bool is_over_limit = u->failed >= QUEUE_DELIVERY_LIMIT_DEFAULT || !e->is_counted;
-    return p->lone_failures >= QUEUE_POISON_LONE_FAILURES && is_over_limit;
+    return p->lone_failures >= QUEUE_POISON_LONE_FAILURES && u->failed >= QUEUE_DELIVERY_LIMIT_DEFAULT;
 }
 
 static void fail_alone(struct queue_fsm *f, const struct failure *e, struct queue_effects *fx)
@@ -374,7 +384,7 @@ static void fail_alone(struct queue_fsm *f, const struct failure *e, struct queu
     p->watched = queue_ref_index(u->ref);
     p->watched_failures = u->failed;
     p->failed_at = UINT64_MAX;
-    if (accuse(p, e, u)) {
+    if (accuse(p, u)) {
         queue_fsm_die_at_limit(f, take_back(f, e, u), fx);
     }
     begin_trial(f, e, 0, 0);
@@ -383,9 +393,7 @@ static void fail_alone(struct queue_fsm *f, const struct failure *e, struct queu
 static void try_watched_first(struct queue_fsm *f, const struct failure *e, uint64_t number)
 {
     struct queue_poison *p = f->extra->poison;
-    if (p->has_tried && p->extensions < EXTENSIONS_MAX) {
-        p->extensions++;
-    }
+    p->extensions += p->has_tried;
     p->has_tried = false;
     p->failed_at = UINT64_MAX;
     begin_trial(f, e, number, number);
@@ -403,124 +411,89 @@ static void try_last_round_first(struct queue_fsm *f, const struct failure *e, s
     begin_trial(f, e, has_progressed ? 0 : p->first, UINT64_MAX);
 }
 
-// ---- a consumer that acts only on full batches ----
-
-// Of the deliveries that fail together.
-struct ranking {
-    struct queue_unsettled *last;  // Of those that have failed most.
-    uint32_t count;                // Of those.
-    uint32_t next_failures;        // The most of any other.
-};
-
-static bool has_failed(const struct failure *e, const struct queue_unsettled *u)
+// The watched message returns last, so that it does not have to wait for the others to fill its batch. Whole
+// seconds keep the number of ticks small.
+static int64_t delay_ms(const struct queue_poison *p, const struct queue_unsettled *u)
 {
-    return u->ref != 0 && u->number >= e->first;
+    const uint64_t index = queue_ref_index(u->ref);
+    const uint64_t seconds = min_u64(DELAY_WAITS * (uint64_t)wait_ms(p), DELAY_MAX_MS) / 1000;
+    const uint64_t drawn = 1 + hash_u64(hash_u64(index) + u->failed) % (seconds - 1);
+    return (int64_t)(index == p->watched ? seconds : drawn) * 1000;
 }
 
-static struct ranking rank(const struct failure *e)
+// `spared` may be NULL.
+static void delay_suspects(struct queue_fsm *f, const struct failure *e, const struct queue_unsettled *spared,
+                           struct queue_effects *fx)
 {
     struct queue_fsm_consumer *c = e->consumer;
-    struct ranking r = {0};
+    const uint32_t held = c->held;
     for (uint32_t i = c->start; i < c->len && c->unsettled[i].number <= e->last; i++) {
         struct queue_unsettled *u = &c->unsettled[i];
-        if (!has_failed(e, u)) {
-            continue;
-        }
-        if (!r.last || u->failed > r.last->failed) {
-            r = (struct ranking){.last = u, .count = 1, .next_failures = r.last ? r.last->failed : 0};
-        } else if (u->failed == r.last->failed) {
-            r.last = u;
-            r.count++;
-        } else {
-            r.next_failures = max_u32(r.next_failures, u->failed);
+        if (u->number >= e->first && u != spared && queue_poison_is_suspect(f, u)) {
+            const int64_t due = time_after(f, delay_ms(f->extra->poison, u));
+            queue_delayed_push(f, (uint64_t)due, take_back(f, e, u));
         }
     }
-    return r;
-}
-
-// A message that fails only beside the poison one cannot gain on it.
-static bool gains_lead(struct queue_poison *p, struct ranking r)
-{
-    const uint32_t lead = r.last->failed - r.next_failures;
-    const uint64_t index = queue_ref_index(r.last->ref);
-    if (r.count > 1 || index != p->kept || (index == p->accused && lead <= p->lead)) {
-        return false;
+    if (fx) {
+        fx->delayed_suspects += held - c->held;
     }
-    p->lead = lead;
-    return true;
 }
 
-static void send_to_back(struct queue_fsm *f, struct queue_returned m)
-{
-    if (m.terms.level == 0 || m.failed >= QUEUE_WORD_FAILURES_MAX) {
-        queue_fsm_push_returned(f, m);
-        return;
-    }
-    queue_ready_push(&f->ready, m.terms.level - 1u, m.ref, queue_word_of_requeued(m));
-    queue_fsm_count_ready(f, m.ref);
-}
-
-static void keep_first_half(struct queue_fsm *f, const struct failure *e, struct ranking r)
-{
-    struct queue_fsm_consumer *c = e->consumer;
-    const uint32_t most_failures = r.last->failed, half = (r.count + 1) / 2;
-    const uint32_t returned = f->returns.count;
-    uint32_t kept = 0;
-    for (uint32_t i = c->start; i < c->len && c->unsettled[i].number <= e->last; i++) {
-        struct queue_unsettled *u = &c->unsettled[i];
-        if (has_failed(e, u) && u->failed == most_failures && kept < half) {
-            queue_fsm_push_returned(f, take_back(f, e, u));
-            kept++;
-        } else if (has_failed(e, u)) {
-            send_to_back(f, take_back(f, e, u));
-        }
-    }
-    queue_returns_put_first(&f->returns, f->returns.count - returned);
-}
-
-// The trial lasts until the first message has left. Its rounds keep a consumer without a prefetch count from
-// holding the whole queue when it fails, and other channels of its process from getting anything.
-static void halve_batch(struct queue_fsm *f, const struct failure *e, bool is_in_round,
-                        struct queue_effects *fx)
+// The trial has shown nothing. Failures alone count only in a row, so that a consumer's restarts do not add
+// up.
+static void give_up_trial(struct queue_fsm *f, const struct failure *e, struct suspects found,
+                          struct queue_effects *fx)
 {
     struct queue_poison *p = f->extra->poison;
-    const struct ranking r = rank(e);
-    p->watched = queue_ref_index(r.last->ref);  // It leaves last, so the search lasts until all have passed.
-    p->watched_failures = r.last->failed;
-    if (is_in_round && gains_lead(p, r) && accuse(p, e, r.last)) {
-        queue_fsm_die_at_limit(f, take_back(f, e, r.last), fx);
-        p->halvings = 0;
-        end_trial(p);
-        return;
+    if (p->watched == 0) {
+        watch(p, found.worst);
     }
-    keep_first_half(f, e, r);
-    p->kept = queue_ref_index(queue_returns_at(&f->returns, 0)->ref);
-    p->halvings = p->halvings > 0 ? p->halvings - 1 : HALVINGS_MAX;
-    p->phase = TRYING;
-    p->left = f->ready_count + ROUND_MAX;  // New messages may have to fill the batch.
-    p->passed = p->given = 0;
-    p->failed_at = 0;
-    restart_wait(f, p);
+    end_trial(p);
+    p->delays_suspects = true;
+    p->has_tried = false;
+    p->accused = 0;
+    delay_suspects(f, e, NULL, fx);
 }
 
-// Groups keep their order, so their messages cannot go to the back.
-static bool may_halve(const struct queue_fsm *f, const struct failure *e, bool is_in_round, bool has_watched)
+// The watched message has returned from its delay and failed among others. The time that this took says
+// whether it is slow to act, which alone justifies a wait of more than a few minutes.
+static void try_watched_alone(struct queue_fsm *f, const struct failure *e, const struct queue_unsettled *u,
+                              struct queue_effects *fx)
 {
-    const struct queue_poison *p = f->extra->poison;
-    if (!e->is_counted || !ready_form(f)->is_plain) {
-        return false;
+    struct queue_poison *p = f->extra->poison;
+    const bool is_slow = f->stamp_ms - p->delivered_ms > wait_ms(p) / 2;
+    if (p->extensions < (is_slow ? EXTENSIONS_MAX : TIMER_EXTENSIONS)) {
+        p->extensions++;
     }
-    if (p->halvings == 0) {
-        return has_watched && p->has_tried && p->extensions >= HALVING_EXTENSIONS;
+    delay_suspects(f, e, u, fx);
+    begin_trial(f, e, 0, 0);
+}
+
+static void fail_without_watched(struct queue_fsm *f, const struct failure *e, struct suspects found,
+                                 struct queue_effects *fx)
+{
+    struct queue_poison *p = f->extra->poison;
+    if (p->delays_suspects) {
+        delay_suspects(f, e, NULL, fx);
+        return;
     }
-    return p->halvings > 1 && (is_in_round || p->kept == 0);
+    // The margin keeps two consumers that fail in turns from replacing each other's suspect.
+    if (p->watched == 0 || found.worst->failed > p->watched_failures + 1) {
+        watch(p, found.worst);
+    }
+    if (p->phase == TRYING) {
+        p->left += found.count;
+        return_suspects(f, e, 0, UINT64_MAX);
+    }
 }
 
 void queue_poison_consumer_failed(struct queue_fsm *f, struct queue_fsm_consumer *c, uint64_t first,
-                                  uint64_t last, bool is_counted, struct queue_effects *fx)
+                                  uint64_t last, bool is_timeout, struct queue_effects *fx)
 {
-    const bool is_trying = queue_fsm_seeks_poison(f) && f->extra->poison->phase == TRYING;
-    if (!queue_poison_applies(f) || (!is_counted && !is_trying)) {
+    const bool is_counted = !is_timeout || queue_rules_of(&f->settings)->counts_nacks;
+    const bool is_in_round =
+        queue_fsm_seeks_poison(f) && f->extra->poison->given > 0 && is_on_trial(f->extra->poison, c);
+    if (!queue_poison_applies(f) || (!is_counted && !is_in_round)) {
         return;
     }
     const struct suspects found = find_suspects(f, c, first, last);
@@ -531,28 +504,25 @@ void queue_poison_consumer_failed(struct queue_fsm *f, struct queue_fsm_consumer
     const struct failure e = {.consumer = c, .first = first, .last = last, .is_counted = is_counted};
     if (found.watched) {
         watch(p, found.watched);
+        p->has_hung = p->has_tried ? p->has_hung : is_timeout;
     }
-    const bool is_in_round = p->given > 0 && is_on_trial(p, c);
-    if (is_in_round && p->passed == 0 && c->held == 1) {
+    if (is_in_round && is_timeout && !(is_counted && p->has_hung)) {
+        give_up_trial(f, &e, found, fx);  // The consumer may only have waited for more messages.
+    } else if (is_in_round && p->passed == 0 && c->held == 1) {
         fail_alone(f, &e, fx);
-    } else if (is_in_round && p->passed > 0 && p->passed < p->failed_at) {
+    } else if (is_in_round && p->passed > 0 && p->passed < p->failed_at && !p->delays_suspects) {
         try_last_round_first(f, &e, found);
-    } else if (may_halve(f, &e, is_in_round, found.watched != NULL)) {
-        halve_batch(f, &e, is_in_round, fx);
-    } else if (found.watched) {
-        try_watched_first(f, &e, found.watched->number);
-    } else {
+    } else if (!found.watched) {
         if (is_in_round) {
             end_trial(p);  // The consumer has got as far as the last one, so it may be healthy.
         }
-        // The margin keeps two consumers that fail in turns from replacing each other's suspect.
-        if (p->watched == 0 || found.worst->failed > p->watched_failures + 1) {
-            watch(p, found.worst);
-        }
-        if (p->phase == TRYING) {
-            p->left += found.count;
-            return_suspects(f, &e, 0, UINT64_MAX);
-        }
+        fail_without_watched(f, &e, found, fx);
+    } else if (p->has_tried && (p->delays_suspects || p->extensions >= ROUND_EXTENSIONS)) {
+        give_up_trial(f, &e, found, fx);
+    } else if (p->delays_suspects) {
+        try_watched_alone(f, &e, found.watched, fx);
+    } else {
+        try_watched_first(f, &e, found.watched->number);
     }
 }
 
@@ -593,9 +563,9 @@ void queue_poison_freeze(const struct queue_fsm *f, struct buf *chunks)
     buf_u8(&chunk, p->extensions);
     buf_u8(&chunk, p->has_tried);
     buf_u8(&chunk, p->restricts_gets);
-    buf_u8(&chunk, p->halvings);
-    buf_u64(&chunk, p->kept);
-    buf_u32(&chunk, p->lead);
+    buf_u8(&chunk, p->delays_suspects);
+    buf_u8(&chunk, p->has_hung);
+    buf_u64(&chunk, (uint64_t)p->delivered_ms);
     buf_u64(&chunk, p->left);
     buf_u64(&chunk, p->passed);
     buf_u64(&chunk, p->failed_at);
@@ -623,9 +593,9 @@ enum rc queue_poison_restore(struct queue_fsm *f, struct reader *in)
     p->extensions = reader_u8(in);
     p->has_tried = reader_u8(in) != 0;
     p->restricts_gets = reader_u8(in) != 0;
-    p->halvings = reader_u8(in);
-    p->kept = reader_u64(in);
-    p->lead = reader_u32(in);
+    p->delays_suspects = reader_u8(in) != 0;
+    p->has_hung = reader_u8(in) != 0;
+    p->delivered_ms = (int64_t)(reader_u64(in) & QUEUE_TIME_MAX);
     p->left = reader_u64(in);
     p->passed = reader_u64(in);
     p->failed_at = reader_u64(in);

@@ -21,9 +21,9 @@ static inline bool queue_fsm_seeks_poison(const struct queue_fsm *f)
 bool queue_poison_applies(const struct queue_fsm *f);
 bool queue_poison_is_suspect(const struct queue_fsm *f, const struct queue_unsettled *u);  // If it fails now.
 // A close or a timeout is about to return the consumer's deliveries with these numbers. This may take the
-// suspects among them. `is_counted` says that their delivery count rises.
+// suspects among them.
 void queue_poison_consumer_failed(struct queue_fsm *f, struct queue_fsm_consumer *c, uint64_t first,
-                                  uint64_t last, bool is_counted, struct queue_effects *fx);
+                                  uint64_t last, bool is_timeout, struct queue_effects *fx);
 void queue_poison_clear(struct queue_fsm *f);
 
 // These are called only while queue_fsm_seeks_poison.

@@ -398,7 +398,7 @@ static uint64_t log_poisoned(struct queue_replica *r, uint64_t now)
 {
     struct queue_service *q = r->service;
     struct queue_duties *d = r->leading->duties;
-    if (!d || d->poisoned == 0) {
+    if (!d || d->poisoned + d->delayed_suspects == 0) {
         return UINT64_MAX;
     }
     if (now < d->poisoned_log_at) {
@@ -407,10 +407,18 @@ static uint64_t log_poisoned(struct queue_replica *r, uint64_t now)
     if (now < q->poisoned_log_at) {
         return now + POISONED_LOG_QUEUE_NS / 10;
     }
-    log_warning("%s dropped %llu message%s at its delivery limit of %lld, because it has no dead-letter exchange",
-                queue_lead_title(r).text, (unsigned long long)d->poisoned, d->poisoned == 1 ? "" : "s",
-                (long long)queue_replica_state(r)->settings.delivery_limit);
-    d->poisoned = 0;
+    if (d->poisoned > 0) {
+        log_warning("%s dropped %llu message%s at its delivery limit of %lld, because it has no dead-letter exchange",
+                    queue_lead_title(r).text, (unsigned long long)d->poisoned, d->poisoned == 1 ? "" : "s",
+                    (long long)queue_replica_state(r)->settings.delivery_limit);
+    }
+    if (d->delayed_suspects > 0) {
+        log_warning("%s delays %llu possible poison message%s and drops none, because its consumers fail only while they "
+                    "hold several; give the queue a dead-letter exchange to take such messages out",
+                    queue_lead_title(r).text, (unsigned long long)d->delayed_suspects,
+                    d->delayed_suspects == 1 ? "" : "s");
+    }
+    d->poisoned = d->delayed_suspects = 0;
     d->poisoned_log_at = now + POISONED_LOG_QUEUE_NS;
     q->poisoned_log_at = now + POISONED_LOG_WORKER_NS;
     return UINT64_MAX;

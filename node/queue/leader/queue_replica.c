@@ -654,8 +654,9 @@ static void applied_is_accepted(struct queue_server *v)
 
 void queue_replica_effects(struct queue_replica *r, struct queue_effects *fx)
 {
-    if (fx->poisoned > 0) {
+    if (fx->poisoned > 0 || fx->delayed_suspects > 0) {
         queue_lead_duties(r)->poisoned += fx->poisoned;
+        queue_lead_duties(r)->delayed_suspects += fx->delayed_suspects;
     }
     if (fx->has_dropped_annotations) {
         queue_added_log_dropped(r);

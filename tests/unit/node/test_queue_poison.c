@@ -7,7 +7,7 @@
 #include "queue_kit.h"
 #include "tests/unit/suite.h"
 
-enum { MESSAGES_MAX = 20000, WORKERS_MAX = 10, STEP_MS = 100 };
+enum { MESSAGES_MAX = 20000, WORKERS_MAX = 10, STEP_MS = 100, HOUR_MS = 3600000 };
 
 // How workers behave.
 struct habits {
@@ -18,7 +18,9 @@ struct habits {
     uint32_t poison_ms;  // How long a poison message takes to kill it.
     uint32_t quota;      // Unless 0, it closes after so many acknowledgements.
     bool uses_get;
-    bool needs_full_batch;  // It looks at no job, however long that has waited, until it has `batch` of them.
+    bool needs_full_batch;  // It looks at no job until it has `batch` of them,
+    uint32_t timer_ms;      // or, unless this is 0, until the first has waited so long.
+    uint32_t timeout_ms;    // Unless 0, the consumer timeout.
     enum { JUST_CLOSES, REJECTS_THEN_CANCELS, CANCELS_THEN_REJECTS, CANCELS_HALFWAY, ENDINGS } ending;
 };
 
@@ -33,18 +35,19 @@ static struct kit k;
 static struct habits habits;
 static struct worker workers[WORKERS_MAX];
 static uint32_t workers_count, messages_count, closes;
+static int64_t step_ms;
 static bool share_a_process;
 static uint64_t sessions, indexes[MESSAGES_MAX];
 static struct task {
     bool is_poison, is_done;
     uint32_t deliveries;
-    int64_t ends_at_ms;
+    int64_t received_ms, ends_at_ms;
 } jobs[MESSAGES_MAX];
 
 static void publish(uint32_t number, uint32_t groups)
 {
-    const uint8_t name = (uint8_t)('a' + number % (groups > 0 ? groups : 1));
-    const struct span key = span_of(&name, 1);
+    const uint32_t name = number % (groups > 0 ? groups : 1);
+    const struct span key = span_of(&name, sizeof(name));
     const struct queue_publish p = {.routing_keys = &key, .routing_keys_count = 1, .expiry_ms = -1};
     const size_t size = queue_enqueue_size(&p);
     k.cmd.len = 0;
@@ -63,6 +66,7 @@ static void start_at(uint32_t level, struct queue_settings s, uint32_t count, ui
     workers_count = 1;
     messages_count = count;
     closes = 0;
+    step_ms = STEP_MS;
     share_a_process = false;
     kit_open(&k, kit_id(1, 1, sessions = 1));
     for (uint32_t i = 0; i < count; i++) {
@@ -83,11 +87,16 @@ static void stop(void)
 static struct task *job_of(const struct queue_unsettled *u)
 {
     const uint64_t index = queue_ref_index(u->ref);
-    uint32_t number = (uint32_t)min_u64(index - indexes[0], messages_count - 1);
-    while (indexes[number] != index) {
-        number--;
+    uint32_t low = 0, high = messages_count - 1;
+    while (low < high) {
+        const uint32_t middle = (low + high) / 2;
+        if (indexes[middle] < index) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
     }
-    return &jobs[number];
+    return &jobs[low];
 }
 
 static uint32_t consumer_id(void)
@@ -99,6 +108,17 @@ static const struct queue_unsettled *held_after(const struct worker *w, uint64_t
 {
     const struct queue_fsm_consumer *c = kit_consumer(&k, w->id, consumer_id());
     return c ? queue_fsm_next(c, number) : NULL;
+}
+
+static uint64_t count_dropped(void)
+{
+    return queue_fsm_extra(&k.fsm)->counters.dropped[QUEUE_DROP_DELIVERY_LIMIT];
+}
+
+static uint32_t count_held(const struct worker *w)
+{
+    const struct queue_fsm_consumer *c = kit_consumer(&k, w->id, consumer_id());
+    return c ? c->held : 0;
 }
 
 // As a session does it: what the client has seen has failed, and the rest has not.
@@ -150,17 +170,30 @@ static void reject_and_cancel(struct worker *w)
     reject_up_to(w, w->seen);
 }
 
-// Each close also shows that a snapshot holds the whole state.
+static bool has_timed_out(const struct worker *w)
+{
+    const struct queue_unsettled *u = held_after(w, 0);
+    return habits.timeout_ms > 0 && u && k.now_ms >= job_of(u)->received_ms + habits.timeout_ms;
+}
+
+// Each close also shows that it drops only what was held alone, and that a snapshot holds the whole state.
 static void close_worker(struct worker *w)
 {
-    if (habits.ending != JUST_CLOSES) {
+    const uint64_t dropped = count_dropped();
+    bool has_held_one = count_held(w) == 1;
+    if (has_timed_out(w)) {
+        cancel(w->id);
+        kit_settle(&k, w->id, 1, 1, held_after(w, 0)->number, QUEUE_OVERDUE);
+    } else if (habits.ending != JUST_CLOSES) {
         reject_and_cancel(w);
     }
     for (struct worker *other = workers; other < workers + workers_count; other++) {
         if (other == w || share_a_process) {
+            has_held_one |= other != w && count_held(other) == 1;
             end_session(other);
         }
     }
+    ck_assert(count_dropped() == dropped || has_held_one || !queue_poison_applies(&k.fsm));
     closes++;
     pass_through_snapshot();
 }
@@ -175,6 +208,7 @@ static void receive(struct worker *w)
         struct task *job = job_of(u);
         const bool waits = habits.is_sequential && w->busy_until_ms > k.now_ms;
         job->deliveries++;
+        job->received_ms = k.now_ms;
         job->ends_at_ms =
             (waits ? w->busy_until_ms : k.now_ms) + (job->is_poison ? habits.poison_ms : habits.job_ms);
         w->busy_until_ms = job->ends_at_ms;
@@ -191,6 +225,10 @@ static bool work_on_full_batches(struct worker *w)
         for (uint32_t n = 0; n < habits.batch; n++) {
             const struct queue_unsettled *u = held_after(w, last);
             if (!u || u->number > w->seen) {
+                if (n > 0 && habits.timer_ms > 0 &&
+                    k.now_ms >= job_of(held_after(w, 0))->received_ms + habits.timer_ms) {
+                    break;
+                }
                 return true;
             }
             has_poison |= job_of(u)->is_poison;
@@ -241,7 +279,7 @@ static bool work(struct worker *w)
 // Like a leader, it ticks only when a tick is due.
 static void run_step(void)
 {
-    k.now_ms += STEP_MS;
+    k.now_ms += step_ms;
     if (queue_fsm_due(&k.fsm) <= k.now_ms) {
         kit_tick(&k, 0);
     }
@@ -259,7 +297,7 @@ static void run_step(void)
     for (struct worker *w = workers; w < workers + workers_count; w++) {
         if (w->id.counter != 0) {
             receive(w);
-            if (!work(w)) {
+            if (has_timed_out(w) || !work(w)) {
                 close_worker(w);
             }
         }
@@ -267,14 +305,21 @@ static void run_step(void)
 }
 
 // Returns the time that the queue took to become empty.
-static int64_t run_until_empty(void)
+static int64_t run_until_empty_within(int64_t hours)
 {
     const int64_t began_ms = k.now_ms;
     while (queue_fsm_live_count(&k.fsm) > 0) {
-        ck_assert_msg(k.now_ms < began_ms + 3600 * 1000, "the queue does not become empty");
+        if (k.now_ms >= began_ms + hours * HOUR_MS) {
+            ck_abort_msg("the queue does not become empty");
+        }
         run_step();
     }
     return k.now_ms - began_ms;
+}
+
+static int64_t run_until_empty(void)
+{
+    return run_until_empty_within(1);
 }
 
 static uint32_t count_lost(void)
@@ -326,6 +371,8 @@ static const struct habits POISONED[] = {
     {.prefetch = 10, .poison_ms = 30000, .is_sequential = true},
     {.prefetch = 10, .poison_ms = 3000, .job_ms = 10000},
     {.prefetch = 10, .poison_ms = 3000, .batch = 10},
+    {.prefetch = 10, .batch = 10, .needs_full_batch = true, .timer_ms = 500},
+    {.prefetch = 100, .batch = 100, .needs_full_batch = true, .timer_ms = 10000},
     {.prefetch = 10, .uses_get = true, .batch = 10},
     {.prefetch = 10, .uses_get = true, .poison_ms = 2000, .job_ms = 3000},
 };
@@ -349,12 +396,48 @@ START_TEST(only_poison_messages_are_dropped_and_their_deliveries_are_bounded)
     jobs[6].is_poison = jobs[77].is_poison = true;
     run_until_empty();
     ck_assert_uint_eq(count_lost(), 0);
-    ck_assert_uint_eq(queue_fsm_extra(&k.fsm)->counters.dropped[QUEUE_DROP_DELIVERY_LIMIT], 2);
+    ck_assert_uint_eq(count_dropped(), 2);
     ck_assert(jobs[6].deliveries >= 21 && jobs[77].deliveries >= 21);
     // Channels that die together hide which of them was to blame, so older messages are tried first.
     ck_assert_uint_le(max_u32(jobs[6].deliveries, jobs[77].deliveries), share_a_process ? 80 : 50);
     kit_tick(&k, 1000);
     ck_assert(!queue_fsm_seeks_poison(&k.fsm));
+}
+END_TEST
+
+// These take longer to fail with one message than any round waits.
+static const struct habits SLOW[] = {
+    {.prefetch = 10, .batch = 10, .needs_full_batch = true, .timer_ms = 60000},
+    {.prefetch = 100, .batch = 100, .needs_full_batch = true, .timer_ms = 240000},
+    {.prefetch = 10, .poison_ms = 600000, .job_ms = 500},
+    {.prefetch = 10, .poison_ms = 600000, .is_sequential = true},
+    {.prefetch = 10, .poison_ms = UINT32_MAX, .timeout_ms = 600000},
+    {.prefetch = 10, .poison_ms = UINT32_MAX, .timeout_ms = 10000, .is_sequential = true},
+};
+enum { SLOW_COUNT = sizeof(SLOW) / sizeof(SLOW[0]) };
+
+// New messages keep arriving, so none is ever alone by chance.
+START_TEST(a_poison_message_that_is_slow_to_act_ends_too)
+{
+    const struct queue_rules counted = {.counts_nacks = 1};
+    struct queue_settings s = kit_settings();
+    s.rules = &counted;
+    start_at(CLUSTER_LEVEL_OWN, s, 200, 0);
+    step_ms = 1000;
+    habits = SLOW[_i % SLOW_COUNT];
+    jobs[_i / SLOW_COUNT ? 37 : 0].is_poison = true;
+    while (count_dropped() == 0) {
+        if (k.now_ms % 5000 == 0 && k.fsm.ready_count < 100) {
+            ck_assert_uint_lt(messages_count, MESSAGES_MAX);
+            publish(messages_count++, 0);
+        }
+        run_step();
+        if (jobs[0].deliveries > 50 || jobs[37].deliveries > 50) {
+            ck_abort_msg("the poison message is still there");
+        }
+    }
+    run_until_empty_within(2);
+    ck_assert_uint_eq(count_lost(), 0);
 }
 END_TEST
 
@@ -367,33 +450,69 @@ static const struct habits BATCHING[] = {
     {.batch = 100, .prefetch = 100},
     {.batch = 100, .prefetch = MESSAGES_MAX},
     {.batch = 10, .prefetch = 10, .uses_get = true},
+    {.batch = 10, .prefetch = 10, .timeout_ms = 30000},
 };
-enum { BATCHING_COUNT = sizeof(BATCHING) / sizeof(BATCHING[0]), BATCH_SETUPS = 3 * 2 * 3 };
+enum { BATCHING_COUNT = sizeof(BATCHING) / sizeof(BATCHING[0]), BATCH_SETUPS = 5 * 2, FIRST_JOBS = 300 };
 
-// Such a worker never fails with one message. Its queue gets five more in a second.
-START_TEST(poison_messages_end_although_their_workers_act_only_on_full_batches)
+static bool are_first_jobs_done(void)
 {
-    const int variant = _i / BATCHING_COUNT;
-    const enum setup setup = (enum setup)(variant % 3);
-    start(variant / 3 % 2 ? 1000 : 100);
+    for (uint32_t i = 0; i < FIRST_JOBS; i++) {
+        if (!jobs[i].is_done && !jobs[i].is_poison) {
+            return false;
+        }
+    }
+    return true;
+}
+
+// Such a worker never fails with one message. Its queue gets two more in a second, unless many are waiting.
+START_TEST(workers_that_act_only_on_full_batches_lose_nothing_and_get_past_poison_messages)
+{
+    enum { COUNTS_TIMEOUTS = DELAYED_RETRY };
+    const int setup = _i / BATCHING_COUNT % 5, variant = _i / BATCHING_COUNT / 5;
+    const struct queue_rules rules = {.counts_nacks = setup == COUNTS_TIMEOUTS,
+                                      .group_by = setup == GROUPS ? QUEUE_GROUP_BY_ROUTING_KEY : 0};
+    struct queue_settings s = kit_settings();
+    s.rules = &rules;
+    start_at(CLUSTER_LEVEL_OWN, s, FIRST_JOBS, MESSAGES_MAX);
     habits = BATCHING[_i % BATCHING_COUNT];
     habits.needs_full_batch = true;
-    workers_count = setup == ONE_WORKER || habits.uses_get ? 1 : 3;
+    workers_count = (setup == SEVERAL_WORKERS || setup == ONE_PROCESS) && !habits.uses_get ? 3 : 1;
     share_a_process = setup == ONE_PROCESS;
-    const int poisons[][2] = {{0, 0}, {34, 34}, {77, 79}}, *poison = poisons[variant / 6];
-    jobs[poison[0]].is_poison = jobs[poison[1]].is_poison = true;
-    const uint64_t count = poison[0] == poison[1] ? 1 : 2;
-    for (int step = 0; queue_fsm_extra(&k.fsm)->counters.dropped[QUEUE_DROP_DELIVERY_LIMIT] < count; step++) {
-        ck_assert_msg(step < 3600 * 1000 / STEP_MS, "a poison message is still there");
-        if (step % 2 == 0) {
-            publish(messages_count++, 0);
+    step_ms = 500;
+    jobs[0].is_poison = variant == 0;
+    jobs[77].is_poison = jobs[79].is_poison = variant == 1;
+    for (int64_t ms = 0; ms < HOUR_MS / 2 || !are_first_jobs_done(); ms += step_ms) {
+        if (ms > 5 * HOUR_MS / 2) {
+            ck_abort_msg("a sound message is still waiting");
+        }
+        if (k.fsm.ready_count < habits.batch) {
+            publish(messages_count++, MESSAGES_MAX);
         }
         run_step();
     }
-    habits.needs_full_batch = false;
-    run_until_empty();
+    ck_assert_uint_eq(count_dropped(), 0);
+    ck_assert_uint_gt(messages_count, 1500);
+
+    // A worker that looks at each message ends the poison ones.
+    habits = (struct habits){.prefetch = habits.prefetch, .uses_get = habits.uses_get};
+    run_until_empty_within(3);
     ck_assert_uint_eq(count_lost(), 0);
-    ck_assert_uint_le(max_u32(jobs[poison[0]].deliveries, jobs[poison[1]].deliveries), 60 * count);
+}
+END_TEST
+
+START_TEST(most_batches_may_hold_a_poison_message_and_no_sound_one_is_dropped)
+{
+    start(_i == 0 ? 10 : 300);
+    habits = (struct habits){.batch = 10, .prefetch = 10, .needs_full_batch = true};
+    for (uint32_t i = 3; i < messages_count; i += 7) {
+        jobs[i].is_poison = true;
+    }
+    step_ms = 1000;
+    for (int64_t ms = 0; ms < 12 * HOUR_MS; ms += step_ms) {
+        run_step();
+    }
+    ck_assert_uint_gt(closes, 40);
+    ck_assert_uint_eq(count_dropped(), 0);
 }
 END_TEST
 
@@ -484,7 +603,7 @@ START_TEST(rejections_drop_messages_at_the_default_limit_whatever_else_is_held)
     } else {
         kit_node_down(&k, 1, 1);
     }
-    ck_assert_uint_eq(queue_fsm_extra(&k.fsm)->counters.dropped[QUEUE_DROP_DELIVERY_LIMIT], 9);
+    ck_assert_uint_eq(count_dropped(), 9);
 }
 END_TEST
 
@@ -557,8 +676,11 @@ int main(void)
     tcase_add_test(tests, a_worker_that_restarts_is_not_slowed_down_and_its_messages_keep_counting);
     tcase_add_loop_test(tests, only_poison_messages_are_dropped_and_their_deliveries_are_bounded, 0,
                         SETUPS * POISONED_COUNT);
-    tcase_add_loop_test(tests, poison_messages_end_although_their_workers_act_only_on_full_batches, 0,
+    tcase_add_loop_test(tests, a_poison_message_that_is_slow_to_act_ends_too, 0, 2 * SLOW_COUNT);
+    tcase_add_loop_test(tests,
+                        workers_that_act_only_on_full_batches_lose_nothing_and_get_past_poison_messages, 0,
                         BATCH_SETUPS * BATCHING_COUNT);
+    tcase_add_loop_test(tests, most_batches_may_hold_a_poison_message_and_no_sound_one_is_dropped, 0, 2);
     tcase_add_loop_test(tests, a_message_that_kills_its_consumer_at_once_ends_with_its_21st_delivery, 0, 2);
     tcase_add_loop_test(
         tests, another_limit_a_dead_letter_exchange_and_an_older_level_take_all_at_their_last_failure, 0, 4);
