@@ -4,7 +4,6 @@ The messages are equal, and have no id or timestamp. Warren 0.6.0 and RabbitMQ d
 """
 import contextlib
 import itertools
-import time
 
 import pytest
 
@@ -13,6 +12,7 @@ from http_api import path
 from real_rabbitmq import RabbitMQ
 from shovels import ShovelSite
 from waiting import wait_until
+from wall_clock import DAY_MS, WallClock
 from warren import RELEASE_0_6, Cluster, release_build
 
 BODIES = [b"0", b"1", b"2"]
@@ -33,12 +33,11 @@ def near_node():
                                         pytest.param("rabbitmq", marks=pytest.mark.alone)])
 def far_node(request):
     with BROKERS[request.param]() as running:
-        running.tells_ids = request.param == "warren"
         yield running
 
 
-@pytest.fixture
-def sites(near_node, far_node):
+@contextlib.contextmanager
+def new_sites(near_node, far_node):
     vhost = f"v{next(numbers)}"
     near, far = ShovelSite(near_node, vhost), ShovelSite(far_node, vhost)
     far.put(path("users", "reader"), {"password": "secret", "tags": ""})
@@ -47,6 +46,13 @@ def sites(near_node, far_node):
     far.publish("", "in", *BODIES)
     yield near, far
     near.delete("vhosts", vhost)
+    far.api.request("DELETE", path("user-limits", "reader", "max-connections"))
+
+
+@pytest.fixture
+def sites(near_node, far_node):
+    with new_sites(near_node, far_node) as both:
+        yield both
 
 
 @contextlib.contextmanager
@@ -71,15 +77,19 @@ def read_from(near, far, protocol, start, **keys):
     near.await_shovel("s", lambda row: row.get("next_offset") == len(BODIES))
 
 
+def replace_stream(far):
+    far.delete("queues", far.vhost, "in")
+    far.queue("in", kind="stream")
+    far.publish("", "in", *BODIES, b"last")
+
+
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @pytest.mark.parametrize("start, is_connected", [(0, False), (2, False), (2, True)])
 def test_no_message_of_an_immediate_successor_is_skipped(sites, protocol, start, is_connected):
     near, far = sites
     read_from(near, far, protocol, start)
     with contextlib.nullcontext() if is_connected else locked_out(near, far):
-        far.delete("queues", far.vhost, "in")
-        far.queue("in", kind="stream")
-        far.publish("", "in", *BODIES, b"last")
+        replace_stream(far)
     assert near.bodies("out", b"last")[:7 - start] == [*BODIES[start:], *BODIES, b"last"]
 
 
@@ -88,9 +98,48 @@ def test_no_message_of_an_immediate_successor_is_skipped(sites, protocol, start,
 @pytest.mark.parametrize("start", [0, 2])
 def test_the_same_stream_is_not_read_again(sites, protocol, keys, start):
     near, far = sites
-    if not far.broker.tells_ids:
-        time.sleep(3)  # Its messages must be older than the margin of the proof.
     read_from(near, far, protocol, start, **keys)
     with locked_out(near, far):
         far.publish("", "in", b"last")
     assert near.bodies("out", b"last") == [*BODIES[start:], b"last"]
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("is_replaced", [True, False])
+def test_one_connection_is_enough_to_tell(sites, protocol, is_replaced):
+    near, far = sites
+    far.put(path("user-limits", "reader", "max-connections"), {"value": 1})
+    read_from(near, far, protocol, "first")
+    with locked_out(near, far):
+        if is_replaced:
+            replace_stream(far)
+        else:
+            far.publish("", "in", b"last")
+    assert near.bodies("out", b"last")[:7] == [*BODIES * (1 + is_replaced), b"last"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("whose, written_days, read_days, is_replaced", [
+    ("far", 0, 1, True), ("far", -1, 0, True), ("far", -1, -1, True), ("near", 0, -1, True),
+    ("far", 0, 1, False), ("far", 0, -1, False), ("near", 0, 1, False)])
+def test_no_jump_of_a_clock_changes_the_verdict(tmp_path, whose, written_days, read_days, is_replaced):
+    clock = WallClock(tmp_path)
+
+    def set_clock(days):
+        node = far_node if whose == "far" else near_node
+        node.do("stop", "n1")
+        clock.shift(days * DAY_MS)
+        node.do("start", "n1", env=clock.env)
+        node.do("await", "n1")
+
+    with (Cluster(1) as near_node, BROKERS["0.6.0"]() as far_node,
+          new_sites(near_node, far_node) as (near, far)):
+        read_from(near, far, "amqp091", "first")
+        with locked_out(near, far):
+            set_clock(written_days)
+            if is_replaced:
+                replace_stream(far)
+            else:
+                far.publish("", "in", b"last")
+            set_clock(read_days)
+        assert near.bodies("out", b"last")[:7] == [*BODIES * (1 + is_replaced), b"last"]

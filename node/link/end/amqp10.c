@@ -164,10 +164,14 @@ static void put_offset_filter(struct buf *to, const struct table_value *offset)
     amqp10_put_symbol(to, OFFSET_FILTER);
     buf_u8(to, 0);  // A described value.
     amqp10_put_symbol(to, OFFSET_FILTER);
-    amqp10_put(
-        to, table_value_integer(offset, &number)
-                ? amqp10_number(AMQP10_ULONG, (uint64_t)number)
-                : amqp10_bytes(AMQP10_STRING, offset->type == TABLE_STRING ? offset->bytes : span_str("")));
+    if (offset->type == TABLE_TIMESTAMP) {
+        amqp10_put(to, amqp10_number(AMQP10_TIMESTAMP, offset->u * MS_PER_S));
+    } else if (table_value_integer(offset, &number)) {
+        amqp10_put(to, amqp10_number(AMQP10_ULONG, (uint64_t)number));
+    } else {
+        amqp10_put(to,
+                   amqp10_bytes(AMQP10_STRING, offset->type == TABLE_STRING ? offset->bytes : span_str("")));
+    }
     amqp10_end(to, at, AMQP10_MAP, 2);
 }
 

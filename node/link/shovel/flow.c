@@ -81,9 +81,17 @@ static void on_cancelled(void *ctx, struct link_end *end, const struct link_answ
     struct shovel *s = ctx;
     (void)a;
     link_end_settle(end, 1, UINT64_MAX, LINK_REQUEUE);
-    if (s->state == SHOVEL_REWINDING) {
+    if (s->state == SHOVEL_REWINDING && s->survey.stops_consumer) {
+        shovel_survey_on_cancelled(s);
+    } else if (s->state == SHOVEL_REWINDING) {
         shovel_consume(s);
     }
+}
+
+void shovel_replace_consumer(struct shovel *s)
+{
+    assert(s->state == SHOVEL_REWINDING);
+    link_end_request(s->source, &(struct link_request){.action = LINK_CANCEL}, on_cancelled, s);
 }
 
 static void retry(struct shovel *s)
@@ -107,7 +115,7 @@ static void retry(struct shovel *s)
     p->failed = emptied;
     p->is_retrying = true;
     shovel_move(s, SHOVEL_REWINDING);
-    link_end_request(s->source, &(struct link_request){.action = LINK_CANCEL}, on_cancelled, s);
+    shovel_replace_consumer(s);
 }
 
 // Nothing new is taken from a stream while a message has failed, or every retry would have to read further.
@@ -127,7 +135,7 @@ static bool must_pause(const struct shovel *s, enum link_pressure pressure)
     if (ignores_deliveries(s)) {
         return false;
     }
-    const bool awaits_probe = s->probe && !s->identity.is_probe_overdue;
+    const bool awaits_probe = s->source_kind == SOURCE_PROBED || s->survey.pauses_source;
     return pressure != LINK_WRITABLE || s->state == SHOVEL_OVER || s->ending != ENDING_NONE ||
            s->retry == RETRY_DUE || awaits_probe || is_held_by_failure(s) ||
            (s->singly > 0 && s->unconfirmed > 0) ||
@@ -179,7 +187,7 @@ void shovel_update(struct shovel *s)
         shovel_move(s, SHOVEL_SUBSCRIBING);
         shovel_consume(s);
     }
-    shovel_identity_ask(s);
+    shovel_survey_if_due(s);
     watch_blockage(s, pressure);
     if (s->unconfirmed == 0 && s->state != SHOVEL_OVER) {
         on_drained(s, pressure);
@@ -271,6 +279,10 @@ static void forward(struct shovel *s, const struct link_delivery *d, uint64_t of
 void shovel_on_deliver(void *ctx, struct link_end *end, const struct link_delivery *d)
 {
     struct shovel *s = ctx;
+    if (s->survey.uses_source && s->survey.is_listening) {
+        shovel_survey_on_deliver(s, end, d);
+        return;
+    }
     if (ignores_deliveries(s) || s->state == SHOVEL_OVER) {
         return;
     }
@@ -284,7 +296,8 @@ void shovel_on_deliver(void *ctx, struct link_end *end, const struct link_delive
     } else if (s->definition.stamp == STAMP_BY_OFFSET && !has_offsets(s)) {
         shovel_fail(s, "dest-stamp-message-id is 'offset', but the source is not a stream");
     } else if (has_offsets(s) &&
-               (!shovel_identity_note(s, &d->message, offset) || !advance(&s->position, offset))) {
+               (shovel_survey_comes_first(s) || !shovel_identity_note(s, &d->message, offset) ||
+                !advance(&s->position, offset))) {
         link_end_settle(end, d->tag, d->tag, LINK_ACK);
     } else {
         forward(s, d, offset);
@@ -424,11 +437,8 @@ void shovel_wake(struct link *l)
                              .action = LINK_QUEUE_DECLARE, .name = buf_span(&s->queue), .is_passive = true},
                          on_length, s);
     }
-    if (shovel_take_timer(s, TIMER_PROBE)) {
-        s->identity.is_probe_overdue = true;
-    }
-    if (shovel_take_timer(s, TIMER_PING)) {
-        shovel_identity_ping(s);
+    if (shovel_take_timer(s, TIMER_SURVEY)) {
+        shovel_survey_on_timer(s);
     }
     if (shovel_take_timer(s, TIMER_EXPIRY)) {
         on_expiry(s);

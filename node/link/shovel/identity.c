@@ -7,30 +7,13 @@
 // retention has removed the oldest.
 //
 // Equal messages prove nothing, so the position is kept only with one of two proofs. Warren tells the id of a
-// stream. Any other broker must have a message that it stored while the old stream was known to exist, which
-// no successor can have. A consumer that starts at that time then passes over the oldest message. The time is
-// given as an interval, so the two brokers' clocks need not agree.
-#include "node/base/cluster_time.h"
+// stream. Any other broker must have stored a certain message in the same second as before (survey.c).
 #include "node/base/crc32c.h"
 #include "node/base/feature.h"
-#include "node/base/minmax.h"
-#include "node/base/reply_code.h"
 #include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
 #include "node/link/shovel/shovel.h"
 #include "node/session/service.h"
-#include <inttypes.h>
-#include <stdio.h>
-
-enum {
-    // The time that is asked for lies so far before the end of the sighting, which allows for a cancellation
-    // or a request that is slow, and for clocks that are corrected.
-    MARGIN_MIN_MS = 1000,
-    MARGIN_MAX_MS = 60000,
-    PING_MIN_MS = 1000,
-    PING_MAX_MS = 30000,
-    PROBE_WAIT_MS = 2000,  // No answer comes while the stream has no message since that time.
-};
 
 static const char REPLACED[] = "has been replaced";
 
@@ -95,15 +78,13 @@ static bool contradicts(struct shovel_sample found, struct shovel_sample saved)
     return found.checksum != saved.checksum || (saved.labels != 0 && found.labels != saved.labels);
 }
 
-// The position belongs to the stream of the present consumer.
-static void end_doubts(struct shovel_identity *i)
+void shovel_identity_accept(struct shovel *s)
 {
-    i->doubts_age = false;
-    i->remote_id = i->offered_id;
-    i->sighting.until_ms = i->consumed_ms;
+    s->identity.is_in_doubt = false;
+    s->identity.remote_id = s->identity.offered_id;
 }
 
-static void begin_again(struct shovel *s, const char *why)
+void shovel_identity_reject(struct shovel *s, const char *why)
 {
     link_warn(s->link, "its source stream %s, and is read from its start", why);
     if (s->unconfirmed > 0) {
@@ -116,16 +97,17 @@ static void begin_again(struct shovel *s, const char *why)
     buf_deinit(&p->retried.ranges);
     *p = (struct shovel_position){.is_known = true};
     s->identity.last.is_known = s->identity.expects_last = false;
-    s->identity.sighting.is_known = false;
-    end_doubts(&s->identity);
+    s->identity.stored.is_known = false;
+    s->survey.is_due = true;
+    shovel_identity_accept(s);
     s->retry = RETRY_DUE;
 }
 
 // ---- the saved state ----
 
-static const int64_t TIME_MASK = INT64_MAX >> 8;  // No sum of saved times overflows.
+static const int64_t TIME_MASK = INT64_MAX >> 12;  // A saved time does not overflow in milliseconds.
 
-static bool saves_all(const struct shovel *s)
+bool shovel_identity_saves_proofs(const struct shovel *s)
 {
     return feature_is_enabled(FEATURE_SHOVEL_LABELS, session_service_level(s->link->context->sessions));
 }
@@ -144,14 +126,15 @@ void shovel_identity_restore(struct shovel *s, const json_t *state)
     s->identity.oldest = restore_sample(json_object_get(stream, "oldest"));
     s->identity.last = restore_sample(json_object_get(stream, "last"));
     s->identity.expects_last = s->identity.last.is_known && s->identity.last.offset + 1 == s->position.next;
-    const json_t *seen = json_object_get(stream, "seen");
-    s->identity.sighting =
-        (struct shovel_sighting){.is_known = seen != NULL,
-                                 .since_ms = json_integer_value(json_array_get(seen, 0)) & TIME_MASK,
-                                 .until_ms = json_integer_value(json_array_get(seen, 1)) & TIME_MASK};
+    const json_t *stored = json_object_get(stream, "stored");
+    s->identity.stored =
+        (struct shovel_second){.is_known = json_array_size(stored) > 0,
+                               .time_s = json_integer_value(json_array_get(stored, 0)) & TIME_MASK,
+                               .first = (uint64_t)json_integer_value(json_array_get(stored, 1)),
+                               .later = (uint64_t)json_integer_value(json_array_get(stored, 2))};
     const char *remote_id = json_string_value(json_object_get(stream, "remote"));
     s->identity.remote_id = stream_id_read(span_str(remote_id ? remote_id : ""));
-    s->identity.doubts_age = s->identity.sighting.is_known;
+    s->identity.is_in_doubt = stored != NULL;
 }
 
 static json_t *json_sample(const struct shovel *s, struct shovel_sample sample)
@@ -160,7 +143,7 @@ static json_t *json_sample(const struct shovel *s, struct shovel_sample sample)
         return NULL;
     }
     json_t *numbers = json_pack("[I, I]", (json_int_t)sample.offset, (json_int_t)sample.checksum);
-    if (saves_all(s)) {
+    if (shovel_identity_saves_proofs(s)) {
         json_array_append_new(numbers, json_integer(sample.labels));
     }
     return numbers;
@@ -168,11 +151,11 @@ static json_t *json_sample(const struct shovel *s, struct shovel_sample sample)
 
 static void add_proofs(const struct shovel_identity *i, json_t *source)
 {
-    if (i->sighting.is_known) {
-        json_object_set_new(
-            source, "seen",
-            json_pack("[I, I]", (json_int_t)i->sighting.since_ms, (json_int_t)i->sighting.until_ms));
-    }
+    const struct shovel_second *second = &i->stored;
+    json_object_set_new(source, "stored",
+                        second->is_known ? json_pack("[I, I, I]", (json_int_t)second->time_s,
+                                                     (json_int_t)second->first, (json_int_t)second->later)
+                                         : json_array());
     if (i->remote_id.text[0] != '\0') {
         json_object_set_new(source, "remote", json_string(i->remote_id.text));
     }
@@ -186,7 +169,7 @@ void shovel_identity_save(const struct shovel *s, json_t *state)
         json_object_update_new(source, json_pack("{s:o*, s:o*}", "oldest", json_sample(s, i->oldest), "last",
                                                  json_sample(s, i->last)));
     }
-    if (!i->is_replaced && saves_all(s)) {
+    if (!i->is_replaced && i->queue_id == 0 && shovel_identity_saves_proofs(s)) {
         add_proofs(i, source);
     }
     json_object_set_new(state, "source", source);
@@ -204,47 +187,6 @@ json_t *shovel_state_stream(json_t *state)
     return json_object_get(json_object_get(state, "source"), "id");
 }
 
-// ---- extending the sighting ----
-
-// The pauses double while the stream is young.
-static void ping_later(struct shovel *s)
-{
-    const struct shovel_sighting *seen = &s->identity.sighting;
-    const int64_t known_ms = seen->until_ms - seen->since_ms;
-    s->identity.is_pinging = true;
-    shovel_set_timer(s, TIMER_PING,
-                     known_ms < PING_MIN_MS ? PING_MIN_MS : min_u64((uint64_t)known_ms, PING_MAX_MS));
-}
-
-// An idle shovel stops asking once all that it has read is well before the margin.
-static void on_pinged(void *ctx, struct link_end *end, const struct link_answer *a)
-{
-    struct shovel *s = ctx;
-    struct shovel_identity *i = &s->identity;
-    (void)end;
-    i->is_pinging = false;
-    if (a->code != 0 || !i->sighting.is_known) {
-        return;
-    }
-    i->sighting.until_ms = i->pinged_ms;
-    shovel_save(s);
-    if (shovel_now(s) - i->read_ns < 2 * MARGIN_MAX_MS * NS_PER_MS) {
-        ping_later(s);
-    }
-}
-
-void shovel_identity_ping(struct shovel *s)
-{
-    if (s->state != SHOVEL_CONSUMING || s->identity.doubts_age) {
-        ping_later(s);
-        return;
-    }
-    s->identity.pinged_ms = cluster_time_ms(s->link->context->clock);
-    link_end_request(s->source,
-                     &(struct link_request){.action = LINK_PING, .prefetch = s->definition.prefetch},
-                     on_pinged, s);
-}
-
 // ---- the shovel's own consumer ----
 
 void shovel_identity_check_id(struct shovel *s, const struct link_answer *consuming)
@@ -255,9 +197,9 @@ void shovel_identity_check_id(struct shovel *s, const struct link_answer *consum
     const bool is_other_local =
         consuming->queue_id != 0 && i->queue_id != 0 && consuming->queue_id != i->queue_id;
     if (is_other_local || (is_comparable && strcmp(i->remote_id.text, i->offered_id.text) != 0)) {
-        begin_again(s, REPLACED);
-    } else if (is_comparable || !i->doubts_age) {
-        end_doubts(i);
+        shovel_identity_reject(s, REPLACED);
+    } else if (is_comparable || !i->is_in_doubt) {
+        shovel_identity_accept(s);
     }
     i->queue_id = consuming->queue_id;
 }
@@ -267,127 +209,27 @@ bool shovel_identity_note(struct shovel *s, const struct link_message *m, uint64
     struct shovel_identity *i = &s->identity;
     const bool has_arrived = i->expects_last && offset <= i->last.offset;
     i->expects_last = false;
-    if (has_arrived && contradicts(sample_of(m, offset), i->last)) {
-        begin_again(s, REPLACED);
+    // On one connection, the stream can have been replaced between the survey and this consumer.
+    const bool has_shrunk = s->survey.uses_source && offset < i->last.offset;
+    if (has_arrived && (has_shrunk || contradicts(sample_of(m, offset), i->last))) {
+        shovel_identity_reject(s, REPLACED);
     } else if (has_arrived) {
         s->position.read = offset + 1;
     } else if (i->queue_id == 0) {
         i->last = sample_of(m, offset);
     }
-    if (i->queue_id == 0 && !i->sighting.is_known) {
-        i->sighting = (struct shovel_sighting){true, i->consumed_ms, i->consumed_ms};
-    }
-    i->read_ns = shovel_now(s);
-    if (i->queue_id == 0 && !i->is_pinging && saves_all(s)) {
-        ping_later(s);
-    }
     return !has_arrived;
 }
 
-// A limit on connections, or an old message that is too large, must not stop a shovel that works.
-static void on_probe_failed(void *ctx, struct link_end *end, const struct link_error *why)
+void shovel_identity_check_oldest(struct shovel *s, const struct link_message *m, uint64_t offset)
 {
-    struct shovel *s = ctx;
-    (void)end;
-    if (why->code == REPLY_NOT_ALLOWED || why->code == REPLY_PRECONDITION_FAILED ||
-        !s->identity.oldest.is_known) {
-        link_warn(s->link, "it cannot check whether its source stream has been replaced: %s", why->text);
-        shovel_close_probe(s);
-    } else {
-        shovel_fail(s, why->text);
+    const struct shovel_sample found = sample_of(m, offset);
+    if (contradicts(found, s->identity.oldest)) {
+        shovel_identity_reject(s, REPLACED);
     }
-}
-
-// ---- the age ----
-
-// The whole seconds since a time at which the stream existed.
-static int64_t seconds_to_go_back(const struct shovel *s)
-{
-    const struct shovel_sighting *seen = &s->identity.sighting;
-    const int64_t quarter_ms = (seen->until_ms - seen->since_ms) / 4;
-    const uint64_t margin_ms = quarter_ms < MARGIN_MIN_MS ? MARGIN_MIN_MS : (uint64_t)quarter_ms;
-    const int64_t age_ms = cluster_time_age_ms(s->link->context->clock, seen->until_ms);
-    return ((age_ms < 0 ? 0 : age_ms) + (int64_t)min_u64(margin_ms, MARGIN_MAX_MS)) / (int64_t)MS_PER_S + 1;
-}
-
-static void on_younger(void *ctx, struct link_end *end, const struct link_delivery *d)
-{
-    struct shovel *s = ctx;
-    (void)end;
-    uint64_t offset;
-    if (s->identity.doubts_age && shovel_find_offset(&d->message, &offset) &&
-        offset <= s->identity.oldest.offset) {
-        begin_again(s, "has no message that is old enough to prove that it is the same");
+    s->identity.oldest = found;
+    if (s->identity.is_in_doubt && offset >= shovel_resume_offset(s)) {
+        shovel_identity_accept(s);  // Whichever stream it is, the position passes over nothing.
     }
-    end_doubts(&s->identity);
     shovel_save(s);
-    shovel_close_probe(s);
-}
-
-// The probe stays until it has a message, so a late answer still counts.
-static void on_opened_for_age(void *ctx, struct link_end *end)
-{
-    struct shovel *s = ctx;
-    (void)end;
-    if (!s->identity.doubts_age) {
-        shovel_close_probe(s);
-        return;
-    }
-    char interval[32];
-    snprintf(interval, sizeof(interval), "%" PRId64 "s", seconds_to_go_back(s));
-    shovel_probe_at(s, interval, NULL);
-    shovel_set_timer(s, TIMER_PROBE, PROBE_WAIT_MS);
-}
-
-// The probe is replaced without resuming the source.
-static void ask_for_age(struct shovel *s)
-{
-    static const struct link_end_callbacks CALLBACKS = {
-        .opened = on_opened_for_age, .failed = on_probe_failed, .deliver = on_younger};
-    link_end_close(s->probe);
-    s->probe = NULL;
-    shovel_open_probe(s, &CALLBACKS);
-}
-
-// ---- the oldest message ----
-
-static void on_oldest(void *ctx, struct link_end *end, const struct link_delivery *d)
-{
-    struct shovel *s = ctx;
-    (void)end;
-    uint64_t offset;
-    if (shovel_find_offset(&d->message, &offset)) {
-        const struct shovel_sample found = sample_of(&d->message, offset);
-        if (contradicts(found, s->identity.oldest)) {
-            begin_again(s, REPLACED);
-        }
-        s->identity.oldest = found;
-        if (s->identity.doubts_age && offset >= shovel_resume_offset(s)) {
-            end_doubts(&s->identity);  // Whichever stream it is, the position passes over nothing.
-        }
-        shovel_save(s);
-    }
-    if (s->identity.doubts_age) {
-        ask_for_age(s);
-    } else {
-        shovel_close_probe(s);
-    }
-}
-
-static void on_opened(void *ctx, struct link_end *end)
-{
-    (void)end;
-    shovel_probe_at(ctx, "first", NULL);
-}
-
-// The shovel's consumer is there first, so it is cancelled if the stream is deleted after the comparison.
-void shovel_identity_ask(struct shovel *s)
-{
-    static const struct link_end_callbacks CALLBACKS = {
-        .opened = on_opened, .failed = on_probe_failed, .deliver = on_oldest};
-    if (!s->identity.has_asked && s->source_kind == SOURCE_LOG && s->state == SHOVEL_CONSUMING &&
-        s->identity.queue_id == 0) {
-        s->identity.has_asked = true;
-        shovel_open_probe(s, &CALLBACKS);
-    }
 }

@@ -35,11 +35,12 @@ struct shovel_sample {
         labels;  // Of what else its publisher has set. 0: not known, as in the state of an earlier release.
 };
 
-// When a remote stream is known to have existed. The times are the cluster's, and are those at which a
-// request was sent, because its answer may have been long on its way.
-struct shovel_sighting {
+// A second of the source's clock, and messages that it stored in that second.
+struct shovel_second {
     bool is_known;
-    int64_t since_ms, until_ms;
+    int64_t time_s;
+    uint64_t first;  // The offset of the first such message,
+    uint64_t later;  // and of the same or a later one.
 };
 
 // The stream to which the position belongs (identity.c).
@@ -48,15 +49,45 @@ struct shovel_identity {
     struct shovel_sample oldest, last;  // Of a remote one: its oldest message, and the last that was read.
     struct stream_id remote_id;         // Of a remote one in Warren.
     struct stream_id offered_id;        // What the present consumer was told. It may still be in doubt.
-    struct shovel_sighting sighting;
-    int64_t consumed_ms, pinged_ms;  // When those requests were last sent.
-    uint64_t read_ns;                // The time of the last delivery.
-    bool is_pinging;                 // TIMER_PING is set, or the answer is awaited.
-    bool has_asked;                  // For the oldest message, in this attempt.
-    bool doubts_age;                 // `sighting` is from an earlier attempt, and has not been checked.
-    bool is_probe_overdue;           // The source is no longer paused for that check.
-    bool is_replaced;                // The next attempt reads the stream from its start.
-    bool expects_last;               // The consumer begins at `last`, which has arrived already.
+    struct shovel_second stored;
+    bool is_in_doubt;   // The position is from an earlier attempt, and has no proof yet.
+    bool is_replaced;   // The next attempt reads the stream from its start.
+    bool expects_last;  // The consumer begins at `last`, which has arrived already.
+};
+
+// What a survey waits for. It only moves down the list, but may search again.
+enum survey_step {
+    SURVEY_IDLE,
+    SURVEY_PREPARING,  // Its connection is being opened, or the shovel's consumer cancelled.
+    SURVEY_OLDEST,
+    SURVEY_NEWEST,
+    SURVEY_SAVED_SECOND,  // The first message since `identity.stored`,
+    SURVEY_AFTER_SAVED,   // and since the second after it.
+    SURVEY_SEARCHING,
+    SURVEY_AFTER_FOUND,  // The end of the second that the search has found.
+    SURVEY_PINGING,      // The proof that the source has not cancelled the consumer meanwhile.
+};
+
+// The questions to a remote stream that check and renew `identity.stored` (survey.c).
+struct shovel_survey {
+    enum survey_step step;
+    bool has_begun;       // In this attempt.
+    bool is_due;          // The last survey is old.
+    bool skips_oldest;    // That message has been compared, or is too large.
+    bool uses_source;     // The source has refused a second connection.
+    bool stops_consumer;  // The shovel's consumer is cancelled, and starts again after the survey.
+    bool pauses_source;
+    bool is_saved_checked;  // This survey has found `identity.stored` to be true.
+    bool is_listening;      // The next delivery is the answer.
+    uint32_t questions;
+    uint64_t asked_ns;
+    uint64_t silence_ms;  // After so long, the search takes it that no answer will come.
+    uint64_t oldest;      // The stream's first offset, or UINT64_MAX.
+    uint64_t next;        // `position.next` when the last survey began.
+    // The search is for the second of `found.later`. That is at least `found.time_s` if `found` is known,
+    // and is before `too_late_s`.
+    struct shovel_second found;
+    int64_t asked_s, too_late_s, stride_s;
 };
 
 enum shovel_state {
@@ -87,8 +118,7 @@ enum shovel_timer {
     TIMER_SAVE,    // The position and the count are saved.
     TIMER_LENGTH,  // The source is asked whether it is empty.
     TIMER_EXPIRY,  // src-delete-after-duration, and then the wait for the last confirms.
-    TIMER_PROBE,   // The shovel stops waiting for the age of its stream.
-    TIMER_PING,    // It makes sure that its remote stream is still there.
+    TIMER_SURVEY,  // The end of the wait for an answer, or of the pause between two surveys.
     SHOVEL_TIMERS,
 };
 
@@ -113,6 +143,7 @@ struct shovel {
     enum source_kind source_kind;
     struct shovel_position position;
     struct shovel_identity identity;
+    struct shovel_survey survey;
 
     // The delivery tag and the offset of each publish, from the oldest one without an outcome.
     struct number_window tags, offsets;
@@ -153,10 +184,10 @@ void shovel_start(struct link *l);
 void shovel_stop(struct link *l);
 void shovel_consume(struct shovel *s);
 void shovel_probe(struct shovel *s);
-// Opens `probe`, a further connection to the source, and makes it consume from a named offset.
+// Opens `probe`, a further connection to the source.
 void shovel_open_probe(struct shovel *s, const struct link_end_callbacks *callbacks);
-void shovel_probe_at(struct shovel *s, const char *offset, link_answer_fn *done);
-void shovel_close_probe(struct shovel *s);
+// Makes an end consume one message of the source queue. It takes `arguments`.
+void shovel_peek(struct shovel *s, struct link_end *end, struct buf *arguments, link_answer_fn *done);
 void shovel_fail(struct shovel *s, const char *why);
 
 // flow.c
@@ -165,6 +196,7 @@ void shovel_on_confirmed(void *ctx, struct link_end *end, uint64_t first, uint64
                          enum link_outcome outcome);
 // Pauses or resumes the source, and does whatever was waiting for the publishes to be confirmed.
 void shovel_update(struct shovel *s);
+void shovel_replace_consumer(struct shovel *s);  // In SHOVEL_REWINDING.
 void shovel_finish(struct link *l);
 void shovel_wake(struct link *l);
 void shovel_save(struct shovel *s);
@@ -177,10 +209,20 @@ bool shovel_find_offset(const struct link_message *m, uint64_t *offset);
 void shovel_identity_restore(struct shovel *s, const json_t *state);
 void shovel_identity_save(const struct shovel *s, json_t *state);
 void shovel_identity_check_id(struct shovel *s, const struct link_answer *consuming);
-void shovel_identity_ask(struct shovel *s);   // Does nothing unless that is due.
-void shovel_identity_ping(struct shovel *s);  // For TIMER_PING.
+void shovel_identity_check_oldest(struct shovel *s, const struct link_message *m, uint64_t offset);
+void shovel_identity_accept(struct shovel *s);  // The position belongs to the present consumer's stream.
+void shovel_identity_reject(struct shovel *s, const char *why);
+bool shovel_identity_saves_proofs(const struct shovel *s);
 // For each delivery from a stream. Returns false if it only served to recognise the stream.
 bool shovel_identity_note(struct shovel *s, const struct link_message *m, uint64_t offset);
+
+// survey.c
+void shovel_survey_if_due(struct shovel *s);
+// For a delivery from a stream. Returns true if it will come again after a survey.
+bool shovel_survey_comes_first(struct shovel *s);
+void shovel_survey_on_cancelled(struct shovel *s);  // If `stops_consumer` is set.
+void shovel_survey_on_deliver(void *ctx, struct link_end *end, const struct link_delivery *d);
+void shovel_survey_on_timer(struct shovel *s);
 
 // message.c
 void shovel_prepare_headers(struct shovel *s);

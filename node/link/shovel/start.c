@@ -3,7 +3,6 @@
 //
 // The shovel consumes only once the destination is known to exist, so that a shovel that cannot work does not
 // take and return the same messages again and again.
-#include "node/base/cluster_time.h"
 #include "node/base/escape.h"
 #include "node/base/reply_code.h"
 #include "node/link/end/sections.h"
@@ -97,6 +96,7 @@ static void on_consuming(void *ctx, struct link_end *end, const struct link_answ
         s->position.is_known = false;  // A queue has taken the place of the stream.
         s->source_kind = SOURCE_UNKNOWN;
         s->identity = (struct shovel_identity){0};
+        s->survey = (struct shovel_survey){0};
         link_end_close(s->probe);
         s->probe = NULL;
         shovel_consume(s);
@@ -123,7 +123,6 @@ void shovel_consume(struct shovel *s)
         s->position.read = s->identity.expects_last ? s->identity.last.offset : shovel_resume_offset(s);
         table_put_i64(&arguments, SHOVEL_OFFSET, (int64_t)s->position.read);
     }
-    s->identity.consumed_ms = cluster_time_ms(s->link->context->clock);
     // Without acknowledgements, what is delivered beyond the queue's length at the start would be lost.
     const bool is_no_ack = d->ack_mode == ACK_NEVER && s->remaining < 0;
     const bool is_nearly_done = s->remaining > 0 && s->remaining < d->prefetch;
@@ -319,29 +318,18 @@ static struct link_end *open_end(struct shovel *s, const struct shovel_side *sid
 void shovel_open_probe(struct shovel *s, const struct link_end_callbacks *callbacks)
 {
     assert(!s->probe);
-    s->identity.is_probe_overdue = false;
-    s->due_ns[TIMER_PROBE] = UINT64_MAX;
     s->probe = open_end(s, &s->definition.source, callbacks);
 }
 
-void shovel_probe_at(struct shovel *s, const char *offset, link_answer_fn *done)
+void shovel_peek(struct shovel *s, struct link_end *end, struct buf *arguments, link_answer_fn *done)
 {
-    struct buf arguments = {0};
-    table_put_text(&arguments, SHOVEL_OFFSET, offset);
-    link_end_request(s->probe,
+    link_end_request(end,
                      &(struct link_request){.action = LINK_CONSUME,
                                             .name = buf_span(&s->queue),
-                                            .arguments = buf_span(&arguments),
+                                            .arguments = buf_span(arguments),
                                             .prefetch = 1},
                      done, s);
-    buf_deinit(&arguments);
-}
-
-void shovel_close_probe(struct shovel *s)
-{
-    link_end_close(s->probe);
-    s->probe = NULL;
-    shovel_update(s);
+    buf_deinit(arguments);
 }
 
 static void on_probed(void *ctx, struct link_end *end, const struct link_answer *a)
@@ -353,13 +341,17 @@ static void on_probed(void *ctx, struct link_end *end, const struct link_answer 
         return;
     }
     s->source_kind = a->code == 0 ? SOURCE_LOG : SOURCE_QUEUE;
-    shovel_close_probe(s);
+    link_end_close(s->probe);
+    s->probe = NULL;
+    shovel_update(s);
 }
 
 static void on_probe_opened(void *ctx, struct link_end *end)
 {
     link_end_pause(end, true);
-    shovel_probe_at(ctx, "next", on_probed);
+    struct buf arguments = {0};
+    table_put_text(&arguments, SHOVEL_OFFSET, "next");
+    shovel_peek(ctx, end, &arguments, on_probed);
 }
 
 // It has a connection of its own, because cancelling the shovel's consumer could delete an auto-delete queue.
