@@ -72,7 +72,8 @@ struct queue {
     uint64_t version;                   // Of the record.
     uint32_t told;                      // As in the other structs, cut.
     uint8_t founders_count, declarer_len;
-    bool is_doomed;                     // This worker is deleting it (queue_reaper.c).
+    bool is_doomed : 1;                 // This worker is deleting it (queue_reaper.c),
+    bool has_met_conditions : 1;        // because it has deleted itself as empty or unused.
     bool has_founders;                  // Nodes of the founding members are not those of pub.target: they stand behind it.
     struct change *change;              // Its members are not as they should be and this worker leads it
                                         // (membership.c); else NULL.

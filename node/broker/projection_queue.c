@@ -412,6 +412,11 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
     if (!r) {
         return;
     }
+    if (r->has_met_conditions) {  // The next change removes the record.
+        queue_sessions_hold_for_deletion(b->config.queues, q->pub.target->group);
+        warren__queue_record__free_unpacked(r, NULL);
+        return;
+    }
     const uint64_t before = own_replica(b, q->pub.target);
     count_replicas(b, q->pub.target, -1);
     const uint64_t group = q->pub.target->group;
@@ -466,6 +471,10 @@ void queue_remove(struct broker_vhost *v, struct queue *q)
     if (!b->is_closing && queue_type_traits(q->pub.type)->has_driver) {
         queue_driver_deleted(b->config.queues, q->pub.target);
     } else if (!b->is_closing) {
+        // A node that catches up from a snapshot cannot tell whether the deletion had conditions.
+        if (b->is_resetting && queue_type_traits(q->pub.type)->delete_flags == QUEUE_DELETE_FLAGS_CHECKED) {
+            queue_sessions_hold_for_deletion(b->config.queues, q->pub.target->group);
+        }
         // Also without a replica here: sessions of this worker learn that the queue is gone.
         queue_replica_remove(b->config.queues, q->pub.target->group, true);
     }

@@ -10,6 +10,7 @@
 #include "node/base/reply_code.h"
 #include "node/broker/placement/repair.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/record.h"
 #include "node/broker/standby_records.h"
 
 // Without counts a conditional deletion fails, and without a leader dead letters are lost. So these wait
@@ -32,6 +33,19 @@ static void begin_command(const struct op *op, struct meta_command *c)
     }
 }
 
+// The leader may be lost before it has told every session that it takes no more publishes. The record's last
+// version tells them too, so that they do not confirm what the conditions have not counted.
+static void put_last_record(const struct queue *q, const struct meta_path *path, struct meta_command *c)
+{
+    struct buf payload = {0};
+    queue_record_encode(q, q->pub.target, NULL, 0, NULL, false, &payload);
+    Warren__QueueRecord addition = WARREN__QUEUE_RECORD__INIT;
+    addition.has_met_conditions = true;
+    record_pack(&payload, &addition.base);
+    meta_put(c, path, buf_span(&payload), META_IF_VERSION, q->version);
+    buf_deinit(&payload);
+}
+
 void op_submit_queue_delete(struct op *op, const struct queue *q)
 {
     struct meta_path path = path_queue(span_str(op->vhost), op->name);
@@ -40,7 +54,12 @@ void op_submit_queue_delete(struct op *op, const struct queue *q)
     if (q->pub.target->is_damaged || queue_needs_recovery(op->broker, q)) {
         standby_note_loss(q->vhost, q->pub.name, &c);
     }
-    meta_delete(&c, &path, META_IF_VERSION, q->version);
+    if (op->is_decided || q->has_met_conditions) {
+        put_last_record(q, &path, &c);
+        meta_delete(&c, &path, META_IF_ANY, 0);
+    } else {
+        meta_delete(&c, &path, META_IF_VERSION, q->version);
+    }
     op_submit(op, &c);
 }
 

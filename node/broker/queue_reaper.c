@@ -304,6 +304,13 @@ void broker_queue_delete_unused(struct broker *b, void *owner)
     doom(b, owner);
 }
 
+void broker_queue_remove_deleted(struct broker *b, void *owner)
+{
+    struct queue *q = owner;
+    q->has_met_conditions = true;
+    doom(b, q);
+}
+
 uint64_t broker_queue_open_for_ns(struct broker *b, const void *owner)
 {
     const struct broker_vhost *v = ((const struct queue *)owner)->vhost;

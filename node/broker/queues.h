@@ -100,6 +100,7 @@ void broker_queue_consumer_cancelled(struct broker *b, const struct broker_queue
 // For struct queue_hooks. `owner` is a queue of this broker. Deleting is retried until the queue is gone, and
 // never hits a later queue of the same name.
 void broker_queue_delete_unused(struct broker *b, void *owner);
+void broker_queue_remove_deleted(struct broker *b, void *owner);  // It has met if-empty or if-unused.
 uint64_t broker_queue_open_for_ns(struct broker *b, const void *owner);
 // On this worker, x-expires counts for the vhost's queues only from that much later on.
 void broker_vhost_delay_expiry(struct broker *b, struct broker_vhost *v, uint64_t delay_ns);

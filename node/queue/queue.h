@@ -396,6 +396,7 @@ struct queue_hooks {
     // The queue is auto-delete and has lost its last consumer, or x-expires has run out: delete it. Repeated every second
     // for as long as that holds.
     void (*unused)(void *ctx, void *owner);
+    void (*deleted_itself)(void *ctx, void *owner);  // Likewise, after it has met if-empty or if-unused.
     // How long clients have been admitted to the queue's vhost: 0 while it is closed, and UINT64_MAX if this node has never
     // seen it closed. Only that time counts towards x-expires. May be NULL.
     uint64_t (*open_for_ns)(void *ctx, void *owner);
@@ -491,6 +492,8 @@ void queue_replica_settings(struct queue_service *q, uint64_t group, const struc
 // The queue's record may name another engine now. The replica changes to it once it leads alone.
 void queue_replica_engine(struct queue_service *q, const struct queue_target *t);
 void queue_replica_remove(struct queue_service *q, uint64_t group, bool is_deleted);
+// The queue is about to be removed as empty or unused. This worker's sessions then reject their pending publishes.
+void queue_sessions_hold_for_deletion(struct queue_service *q, uint64_t group);
 // The queue's record names no replica of this node any more: it ends and its data goes. Sessions go on at the others.
 void queue_replica_leave(struct queue_service *q, uint64_t group);
 // The queue has other members now: sessions of this worker look for the leader among these.

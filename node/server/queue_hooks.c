@@ -21,6 +21,13 @@ static void describe(void *ctx, void *owner, struct span *vhost, struct span *na
     broker_queue_describe(owner, vhost, name);
 }
 
+static void remove_deleted(void *ctx, void *owner)
+{
+    struct node_worker *w = ctx;
+    broker_queue_remove_deleted(w->broker, owner);
+    worker_wake(w->worker);
+}
+
 static void delete_unused(void *ctx, void *owner)
 {
     struct node_worker *w = ctx;
@@ -85,6 +92,7 @@ void queue_hooks_attach(struct node_worker *w)
     const struct queue_hooks hooks = {
         .describe = describe,
         .unused = w->node->config.is_isolated ? NULL : delete_unused,
+        .deleted_itself = w->node->config.is_isolated ? NULL : remove_deleted,
         .open_for_ns = open_for_ns,
         .resumed = tell_resumed,
         // A rescue leaves dead letters to the restore, because their targets are in the real cluster.

@@ -6,6 +6,7 @@ import shutil
 import socket
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -88,6 +89,40 @@ def numbers_in(cluster, queue):
         found += [int(m["payload"].split(":")[1]) for m in page["messages"]]
         after = page["next"]
     return found
+
+
+@pytest.mark.long
+def test_backups_beside_conditional_deletions_restore_usable_queues(tmp_path):
+    persistent = pika.BasicProperties(delivery_mode=2)
+
+    def declare_and_delete(cluster, has_ended):
+        with cluster.connect("n2") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            while not has_ended.is_set():
+                for name in ("empty", "unused"):
+                    channel.queue_declare(name, durable=True, arguments=CLASSIC)
+                channel.basic_publish("", "unused", b"m", persistent)
+                channel.queue_delete("empty", if_empty=True)
+                assert channel.queue_delete("unused", if_unused=True).method.message_count == 1
+
+    has_ended = threading.Event()
+    with Cluster(3) as source, ThreadPoolExecutor() as pool:
+        deleter = pool.submit(declare_and_delete, source, has_ended)
+        try:
+            for i in range(20):
+                source.ctl("n1", "backup", tmp_path / str(i))
+        finally:
+            has_ended.set()
+        deleter.result()
+    with Cluster(1) as target, target.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for i in range(20):
+            target.ctl("n1", "restore", tmp_path / str(i))
+            for row in target.json("n1", "list_queues", "name"):
+                channel.basic_publish("", row["name"], b"new", persistent, mandatory=True)
+                assert channel.queue_delete(row["name"]).method.message_count in (1, 2)
 
 
 @pytest.mark.long

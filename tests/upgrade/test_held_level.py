@@ -114,6 +114,26 @@ def test_all_nodes_return_to_the_previous_release(tmp_path, release, founders, j
         check_other_protocols(blank)
 
 
+def test_conditional_deletions_leave_nothing_that_the_previous_release_cannot_read():
+    with old_cluster(3, PREVIOUS_RELEASE) as cluster:
+        nodes = ["n1", "n2", "n3"]
+        hold_and_upgrade(cluster, nodes, PREVIOUS_RELEASE)
+        for name in ("empty", "unused", "kept"):
+            cluster.declare("n1", name, {"x-queue-type": "classic"})
+        with cluster.connect("n2") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for name in ("unused", "kept"):
+                channel.basic_publish("", name, b"m", pika.BasicProperties(delivery_mode=2))
+            channel.queue_delete("empty", if_empty=True)
+            assert channel.queue_delete("unused", if_unused=True).method.message_count == 1
+            with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="406.*not empty"):
+                channel.queue_delete("kept", if_empty=True)
+        for node in nodes:
+            run(cluster, node, release_build(PREVIOUS_RELEASE), "kill")
+        assert cluster.json("n3", "list_queues", "name", "messages") == [{"name": "kept", "messages": 1}]
+
+
 def test_only_enabling_its_flag_by_name_raises_a_held_level(tmp_path):
     with old_cluster(3) as cluster:
         hold_and_upgrade(cluster, ["n1", "n2"])

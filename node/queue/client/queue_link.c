@@ -277,6 +277,17 @@ void queue_members_changed(struct queue_service *q, const struct queue_target *t
     }
 }
 
+void queue_sessions_hold_for_deletion(struct queue_service *q, uint64_t group)
+{
+    struct queue_link *l = map_get(&q->links, group);
+    if (!l) {
+        return;
+    }
+    list_each (item, &l->sessions) {
+        list_entry(item, struct queue_session, in_link)->is_held_for_deletion = true;
+    }
+}
+
 void queue_link_deleted(struct queue_service *q, uint64_t group)
 {
     queue_pair_end(q, group);

@@ -280,9 +280,6 @@ void queue_passive_apply(struct queue_fsm *f, uint64_t index, const struct queue
 void queue_passive_end_command(struct queue_fsm *f)
 {
     f->has_more = false;
-    if (f->extra) {
-        f->extra->is_deleted = false;  // Only the primary says whether a copy exists.
-    }
     if (!queue_fsm_has_consumers(f)) {
         f->has_had_consumer = false;
     }

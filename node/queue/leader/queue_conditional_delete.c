@@ -57,7 +57,7 @@ static void propose(struct queue_replica *r, uint8_t conditions)
 enum rc queue_delete_ask(struct queue_replica *r, uint8_t conditions, struct queue_info *info)
 {
     if (!feature_is_enabled(FEATURE_DELETION_HOLDS, queue_service_level(r->service)) ||
-        queue_fsm_is_passive(queue_replica_state(r))) {
+        queue_fsm_role(queue_replica_state(r)) == QUEUE_COPY) {
         return RC_OK;
     }
     if (queue_delete_is_decided(r)) {
@@ -100,8 +100,8 @@ uint64_t queue_delete_turn(struct queue_replica *r, uint64_t now)
         d->remove_at = now + ms * QUEUE_NS_PER_MS;
     } else if (now >= d->remove_at) {
         d->remove_at = now + (uint64_t)DELETER_MS * QUEUE_NS_PER_MS;
-        if (hooks->unused) {
-            hooks->unused(hooks->ctx, r->owner);
+        if (hooks->deleted_itself) {
+            hooks->deleted_itself(hooks->ctx, r->owner);
         }
     }
     return d->remove_at;

@@ -76,6 +76,11 @@ void queue_replica_remove(struct queue_service *q, uint64_t group, bool is_delet
     (void)group;
     world.deleted += is_deleted;
 }
+void queue_sessions_hold_for_deletion(struct queue_service *q, uint64_t group)
+{
+    (void)q;
+    (void)group;
+}
 void queue_replica_leave(struct queue_service *q, uint64_t group)
 {
     (void)q;

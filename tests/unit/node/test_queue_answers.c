@@ -344,6 +344,98 @@ START_TEST(a_deletion_stays_true_across_an_election)
 }
 END_TEST
 
+static void publish_mandatory(struct peer *p)
+{
+    struct buf properties = {0};
+    content_properties_put(&properties,
+                           &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = 2});
+    amqp_send_basic_publish(&p->out, 1,
+                            &(struct amqp_basic_publish){.routing_key = span_str("q"), .mandatory = true});
+    content_frames_put(&p->out, 1, 131072, buf_span(&properties), span_str("m"));
+    peer_flush(p);
+    buf_deinit(&properties);
+}
+
+// A message that was confirmed and not returned has kept its queue from being deleted as empty.
+static void expect_true_answers(const struct peer *deleter, const struct peer *publisher)
+{
+    const bool is_confirmed = has_method(publisher, AMQP_BASIC_ACK_ID);
+    ck_assert(is_confirmed || has_method(publisher, AMQP_BASIC_NACK_ID));
+    if (is_confirmed && !has_method(publisher, AMQP_BASIC_RETURN_ID)) {
+        ck_assert_int_eq(messages_in("q"), 1);
+    }
+    ck_assert(has_method(deleter, AMQP_QUEUE_DELETE_OK_ID) || closing_code(deleter) != 0);
+    ck_assert(!has_method(deleter, AMQP_QUEUE_DELETE_OK_ID) || messages_in("q") == -1);
+}
+
+// The leader is lost during every step, and so may never tell the publisher's node that it has decided.
+START_TEST(a_publish_is_not_confirmed_if_the_leader_is_lost_after_deciding)
+{
+    begin_with_classic_queue(_i / LOSS_STEPS % 2);
+    struct peer *deleter = peer_open_at(2, DIALECT_AMQP09, 0), *publisher = open_confirmed(3);
+    slow_links();
+    put_delete(deleter, true);
+    peer_flush(deleter);
+    wait_ms(_i % LOSS_STEPS * LOSS_STEP_MS);
+    ck_assert(
+        world_inject(fixture.world, _i / LOSS_STEPS < 2 ? WORLD_CUT_OFF : WORLD_KILL, 1, 0, 20 * SIM_S));
+    publish_mandatory(publisher);
+    wait_ms(40000);
+    expect_true_answers(deleter, publisher);
+    fixture_end();
+}
+END_TEST
+
+// Some message is always on its way when the record goes. In the second run, the deleting node is cut off
+// before it has its answer, so the leader removes the record.
+START_TEST(a_publish_is_not_confirmed_if_the_removal_of_the_record_overtakes_it)
+{
+    begin_with_queue("classic");
+    struct peer *deleter = peer_open_at(2, DIALECT_AMQP09, 0), *publisher = open_confirmed(3);
+    slow_links();
+    ck_assert(world_slow_disk(fixture.world, 1, 500 * SIM_MS, 500 * SIM_MS));
+    put_delete(deleter, true);
+    peer_flush(deleter);
+    wait_ms(300);
+    ck_assert(_i == 0 || world_inject(fixture.world, WORLD_CUT_OFF, 2, 0, 10 * SIM_S));
+    for (int n = 0; n < 1000 && !has_method(publisher, AMQP_BASIC_RETURN_ID); n++) {
+        ck_assert(!has_method(publisher, AMQP_BASIC_ACK_ID));
+        publisher->received.len = 0;
+        publish_mandatory(publisher);
+        wait_ms(7);
+    }
+    ck_assert(has_method(publisher, AMQP_BASIC_RETURN_ID));
+    wait_ms(15000);
+    fixture_end();
+}
+END_TEST
+
+// The deletion begins during every step of a change to Raft, or back, and a message follows it closely.
+START_TEST(a_deletion_stays_true_across_a_change_of_engine)
+{
+    const bool is_replicated = _i / LOSS_STEPS % 2;
+    begin_with_classic_queue(is_replicated);
+    struct peer *deleter = peer_open_at(2, DIALECT_AMQP09, 0), *publisher = open_confirmed(3);
+    slow_links();
+    static json_t *answer;
+    world_command(fixture.world, 1,
+                  is_replicated
+                      ? world_request("clear_policy", "p", NULL)
+                      : world_request("set_policy", "p", "q", "{\"consensus-engine\": \"raft\"}", NULL),
+                  keep_answer, &answer);
+    wait_ms(_i % LOSS_STEPS * 2 * LOSS_STEP_MS);
+    put_delete(deleter, true);
+    peer_flush(deleter);
+    wait_ms(_i / LOSS_STEPS < 2 ? 4 * LOSS_STEP_MS : 7 * LOSS_STEP_MS);
+    publish_mandatory(publisher);
+    wait_ms(20000);
+    json_decref(answer);
+    ck_assert(has_method(deleter, AMQP_QUEUE_DELETE_OK_ID) || closing_code(deleter) == 406);
+    expect_true_answers(deleter, publisher);
+    fixture_end();
+}
+END_TEST
+
 // Its leader would remove the record too, but only after seconds.
 START_TEST(a_deletion_is_answered_as_soon_as_its_queue_has_decided)
 {
@@ -510,6 +602,10 @@ int main(void)
     tcase_add_loop_test(tests, a_queue_whose_node_is_cut_off_during_its_deletion_answers_soon_and_truly, 0,
                         4 * LOSS_STEPS);
     tcase_add_loop_test(tests, a_deletion_stays_true_across_an_election, 0, 2 * LOSS_STEPS);
+    tcase_add_loop_test(tests, a_publish_is_not_confirmed_if_the_leader_is_lost_after_deciding, 0,
+                        4 * LOSS_STEPS);
+    tcase_add_loop_test(tests, a_publish_is_not_confirmed_if_the_removal_of_the_record_overtakes_it, 0, 2);
+    tcase_add_loop_test(tests, a_deletion_stays_true_across_a_change_of_engine, 0, 4 * LOSS_STEPS);
     tcase_add_loop_test(tests, a_deletion_is_answered_as_soon_as_its_queue_has_decided, 0, 4);
     tcase_add_loop_test(tests, a_refusal_by_the_queue_reaches_another_node, 0, 2);
     tcase_add_loop_test(tests, a_refusal_is_not_reported_while_a_later_attempt_may_delete_the_queue, 0, 8);

@@ -2,6 +2,7 @@
 // links: node/base node/queue/fifo proto gen
 // Rules of the state machine that the model in test_queue_rules_model.c does not reach: consumers, large
 // numbers of messages, and damaged input.
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include "queue_kit.h"
 #include "tests/unit/suite.h"
 
@@ -152,6 +153,27 @@ START_TEST(a_queue_is_deleted_only_if_it_meets_the_conditions_and_then_stays_so)
 }
 END_TEST
 
+// A deleting node that has learned of the decision may remove the record at any later time.
+START_TEST(a_handover_that_is_given_up_does_not_revive_a_deleted_queue)
+{
+    start((struct queue_settings){.is_classic = true});
+    kit_head(&k, QUEUE_COMMAND_DELETE, (struct queue_session_id){0}, 0);
+    buf_u8(&k.cmd, true);
+    buf_u8(&k.cmd, false);
+    kit_apply(&k);
+    for (uint64_t step = 0; step < 2; step++) {
+        const struct queue_rules rules = {.standby_mode = step == 0 ? QUEUE_FROZEN : QUEUE_SERVING};
+        struct queue_settings s = k.fsm.settings;
+        s.rules = &rules;
+        s.metadata_version++;
+        kit_configure(&k, s);
+        ck_assert_int_eq(queue_fsm_is_passive(&k.fsm), step == 0);
+        go_on_from_a_snapshot();
+        ck_assert(queue_fsm_extra(&k.fsm)->is_deleted);
+    }
+}
+END_TEST
+
 START_TEST(a_restart_does_not_abandon_an_auto_delete_queue)
 {
     start((struct queue_settings){.is_classic = true, .is_auto_delete = true});
@@ -236,6 +258,7 @@ int main(void)
     tcase_add_test(t, a_restart_keeps_only_the_persistent_dead_letters);
     tcase_add_test(t, an_auto_delete_queue_is_abandoned_with_its_last_consumer_and_takes_no_other);
     tcase_add_loop_test(t, a_queue_is_deleted_only_if_it_meets_the_conditions_and_then_stays_so, 0, 12);
+    tcase_add_test(t, a_handover_that_is_given_up_does_not_revive_a_deleted_queue);
     tcase_add_test(t, a_restart_does_not_abandon_an_auto_delete_queue);
     tcase_add_test(t, an_empty_priority_queue_holds_no_buckets);
     tcase_add_test(t, a_damaged_snapshot_is_refused_or_restores_a_state_that_can_be_freed);
