@@ -1,9 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // If the kernel refuses bytes or has unsent ones, the link sets the rate, and the burst follows that.
 // Otherwise the burst itself may be the limit, and it grows.
-//
-// Nothing that is queued can be taken back if the rate falls. So above AMPLE_BURST, a burst only has to cover
-// what the link carries between two writes of its thread.
 #include "consensus/peer/pace.h"
 #include "consensus/host/net.h"
 #include "node/base/minmax.h"
@@ -18,7 +15,6 @@ enum {
     FIRST_BURST = 64 << 10,
     // A bridge's burst sets a TCP window, and a small one would cost an occasional large message round trips.
     FIRST_BRIDGE_BURST = 256 << 10,
-    AMPLE_BURST = 128 << 10,
     BURST_MS = 10,
     PERIOD_MS = 50,
     WINDOW_BURSTS = 4,
@@ -27,12 +23,12 @@ enum {
 
 void pace_init(struct pace *p, uint64_t taken)
 {
-    *p = (struct pace){.burst = FIRST_BURST, .sent = taken, .taken = taken};
+    *p = (struct pace){.burst = FIRST_BURST, .sent = taken};
 }
 
 void pace_init_bridge(struct pace *p)
 {
-    *p = (struct pace){.burst = FIRST_BRIDGE_BURST, .is_bridge = true};
+    *p = (struct pace){.burst = FIRST_BRIDGE_BURST};
 }
 
 size_t pace_unsent(int fd)
@@ -60,22 +56,8 @@ static size_t next_burst(const struct pace *p, uint64_t bytes, uint64_t elapsed_
     return (p->burst + periods * measured) / (1 + periods);
 }
 
-// A bridge's burst is also its window. A write of a whole burst may have been limited by it, and a period
-// with few bytes tells nothing of what the next flood needs. The burst falls slowly, since some turns are
-// longer.
-static size_t needed_burst(const struct pace *p, uint64_t bytes)
-{
-    if (p->is_bridge || p->largest_write >= p->burst) {
-        return NET_BURST_MAX;
-    }
-    const size_t least = max_u64(AMPLE_BURST, p->largest_write * 3 / 2);
-    return max_size(least, bytes < AMPLE_BURST ? p->burst : p->burst / 8 * 7);
-}
-
 void pace_measure_write(struct pace *p, int fd, uint64_t taken, bool is_leftover, uint64_t now_ms)
 {
-    p->largest_write = max_u64(p->largest_write, taken - p->taken);
-    p->taken = taken;
     p->writes++;
     p->was_refused |= is_leftover;
     if (now_ms < p->measured_ms + PERIOD_MS) {
@@ -83,9 +65,7 @@ void pace_measure_write(struct pace *p, int fd, uint64_t taken, bool is_leftover
     }
     const size_t unsent = pace_unsent(fd);
     const uint64_t bytes = taken - min_u64(taken, p->sent + unsent);  // TLS adds to what is unsent.
-    const size_t burst =
-        min_size(next_burst(p, bytes, now_ms - p->measured_ms, unsent), needed_burst(p, bytes));
-    p->largest_write = 0;
+    const size_t burst = next_burst(p, bytes, now_ms - p->measured_ms, unsent);
     p->writes = 0;
     p->was_refused = false;
     p->burst = min_size(max_u64(burst, NET_BURST_MIN), NET_BURST_MAX);

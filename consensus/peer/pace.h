@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Measures the burst of a connection, which is what it carries in about 10 ms, and lets the kernel hold no
 // more unsent bytes than that. Left alone, the kernel holds megabytes, which are seconds on a narrow link.
-// A wide link gets less if that keeps it busy, because it may become narrow before those bytes have left.
 // Thread: the one that writes to the socket.
 #pragma once
 #include "consensus/peer/output.h"
@@ -13,9 +12,6 @@ struct pace {
     uint64_t sent, unsent;
     uint32_t writes;   // Since then,
     bool was_refused;  // and whether one of them has left something in the output.
-    bool is_bridge;
-    uint64_t taken;          // By the socket, before the last write.
-    uint64_t largest_write;  // Since `measured_ms`.
 };
 
 void pace_init(struct pace *p, uint64_t taken);

@@ -110,19 +110,7 @@ static uint64_t flood(uint64_t rate, uint64_t offered, uint64_t turn_ms)
     return carried / duration_ms;
 }
 
-enum { GBIT = 125000, NARROW = GBIT / 40 };
-
-// With _i the link is full before, and otherwise its senders use a third of it.
-START_TEST(a_link_that_falls_from_a_gigabit_to_25_mbit_has_little_queued)
-{
-    const uint64_t offered = _i ? 10 * GBIT : GBIT / 3;
-    flood(GBIT, offered, 1);
-    for (int i = 0; i < 10; i++) {
-        ck_assert_uint_ge(flood(GBIT, offered, 1), min_u64(offered, GBIT) * 99 / 100);
-        ck_assert_uint_le(2 * pace.burst / NARROW, 125);  // The ms for the kernel's part and the lane's.
-    }
-}
-END_TEST
+enum { GBIT = 125000 };
 
 START_TEST(a_wide_link_keeps_its_rate_however_long_the_turns_are)
 {
@@ -161,7 +149,6 @@ int main(void)
     tcase_add_checked_fixture(t, set_up, tear_down);
     tcase_add_test(t, a_backlog_that_leaves_the_kernel_slowly_does_not_enlarge_the_burst);
     tcase_add_test(t, a_thread_that_writes_seldom_gets_a_burst_as_large_as_its_writes);
-    tcase_add_loop_test(t, a_link_that_falls_from_a_gigabit_to_25_mbit_has_little_queued, 0, 2);
     tcase_add_loop_test(t, a_wide_link_keeps_its_rate_however_long_the_turns_are, 0, 7);
     return suite_run("pace", t);
 }
