@@ -118,6 +118,19 @@ def test_one_connection_is_enough_to_tell(sites, protocol, is_replaced):
     assert near.bodies("out", b"last")[:7] == [*BODIES * (1 + is_replaced), b"last"]
 
 
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_one_connection_is_enough_without_a_named_start(sites, protocol):
+    near, far = sites
+    far.put(path("user-limits", "reader", "max-connections"), {"value": 1})
+    source = far.side("src", protocol, "in")
+    source["src_uri"] = source["src_uri"].replace("guest:guest", "reader:secret")
+    near.shovel("s", **source, **near.side("dest", "amqp091", "out", is_local=True),
+                src_predeclared=None if protocol == "amqp10" else True)
+    near.await_shovel("s")
+    far.publish("", "in", b"first", b"second", b"last")
+    assert near.bodies("out", b"last")[-3:] == [b"first", b"second", b"last"]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("whose, written_days, read_days, is_replaced", [
     ("far", 0, 1, True), ("far", -1, 0, True), ("far", -1, -1, True), ("near", 0, -1, True),

@@ -535,11 +535,9 @@ def test_a_stream_that_is_replaced_at_once_by_an_equal_one_is_read_again(near, f
 @pytest.mark.long
 @pytest.mark.parametrize("protocol", ["amqp091", "amqp10"])
 @pytest.mark.parametrize("is_replaced", [True, False])
-def test_an_equal_stream_is_told_by_its_age_after_an_outage(near, far, protocol, is_replaced):
-    started = time.monotonic()
+def test_an_equal_stream_is_told_after_an_outage(near, far, protocol, is_replaced):
     read_five_from_a_stream(near, far, protocol)
     with locked_out(near, far):
-        time.sleep(time.monotonic() - started + 4)  # The shovel compares ages in whole seconds.
         if is_replaced:
             far.delete("queues", far.vhost, "in")
             far.queue("in", kind="stream")

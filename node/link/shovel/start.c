@@ -354,10 +354,19 @@ static void on_probe_opened(void *ctx, struct link_end *end)
     shovel_peek(ctx, end, &arguments, on_probed);
 }
 
+// The position is saved, or the next attempt would skip what a stream gets until then. That attempt names the
+// offset, which a queue refuses.
+static void on_probe_failed(void *ctx, struct link_end *end, const struct link_error *why)
+{
+    struct shovel *s = ctx;
+    s->source_kind = SOURCE_LOG;
+    on_failed(s, end, why);
+}
+
 // It has a connection of its own, because cancelling the shovel's consumer could delete an auto-delete queue.
 void shovel_probe(struct shovel *s)
 {
-    static const struct link_end_callbacks CALLBACKS = {.opened = on_probe_opened, .failed = on_failed};
+    static const struct link_end_callbacks CALLBACKS = {.opened = on_probe_opened, .failed = on_probe_failed};
     s->source_kind = SOURCE_PROBED;
     shovel_open_probe(s, &CALLBACKS);
 }
