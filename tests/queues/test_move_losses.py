@@ -369,3 +369,108 @@ def test_a_history_that_is_shorter_than_asked_for_is_named(tenant):
     wait_until(lambda: bodies(tenant, "q", "--state", "kept") == ["m002"])
     for words in ["browse", "q", "--state", "kept"], ["find_messages"], ["replay", "q"]:
         assert "history is shorter" in tenant.ctl(*words, "--since", "1h").stderr, words
+
+
+# ---- what waits in other queues to expire into a limited one ----
+
+HOUR_MS = 3600000
+TO_WORK = {"dead_letter_exchange": "", "dead_letter_routing_key": "work"}
+
+
+def wait_elsewhere(tenant, way, count):
+    """Leaves messages in the queue "other" that will expire into "work"."""
+    channel, expiration, arguments = tenant.connect("n3").channel(), None, {"message_ttl": HOUR_MS, **TO_WORK}
+    if way == "their own expiration":
+        expiration, arguments = str(HOUR_MS), TO_WORK
+    elif way == "a further queue":
+        fill(tenant, "between", **arguments)
+        arguments["dead_letter_routing_key"] = "between"
+    elif way != "a fixed key":
+        channel.exchange_declare("first", "direct", arguments={"alternate-exchange": "second"})
+        channel.exchange_declare("second", "headers" if way == "their headers" else "fanout")
+        channel.queue_bind("work", "second", arguments={"kind": "job"})
+        arguments["dead_letter_exchange"] = "first"
+        if way == "their own key":
+            del arguments["dead_letter_routing_key"]
+    fill(tenant, "other", kind="quorum", node="n1", **arguments)
+    for body in named("o", count):
+        channel.basic_publish("", "other", body,
+                              pika.BasicProperties(expiration=expiration, headers={"kind": "job"}))
+    wait_until(lambda: depth(channel, "other") == count)
+
+
+def check_that_only_some_fit(tenant, words, fitting, count):
+    plan = tenant.json(*words, "--dry-run")
+    assert plan["planned"] == fitting and f"lose {count - fitting} messages" in plan["warning"]
+    done = tenant.ctl(*words, check=False)
+    assert done.returncode == 75 and "queue 'other'" in done.stderr and "--accept-loss" in done.stderr
+    assert bodies(tenant, "to" if "to" in words else "work") == named("m", fitting)
+    assert tenant.json(*words, *continuation(done.stderr), "--accept-loss")["lost"] == count - fitting
+
+
+@pytest.mark.parametrize("verb, way", [
+    ("replay", "a fixed key"),
+    *(("move", way) for way in ("a fixed key", "their own key", "their headers", "their own expiration",
+                                "a further queue"))])
+def test_what_waits_in_other_retry_queues_counts_too(tenant, verb, way):
+    words = source(tenant, verb, 9)
+    fill(tenant, "work", max_length=10)
+    fill(tenant, "to", message_ttl=HOUR_MS, **TO_WORK)
+    wait_elsewhere(tenant, way, 6)
+    check_that_only_some_fit(tenant, words, 4, 9)
+
+
+@pytest.mark.parametrize("limit", [{"max_length": 10}, {"max_length": 10, "overflow": "reject-publish"}])
+def test_a_move_into_a_limited_queue_leaves_room_for_its_retries(tenant, limit):
+    source(tenant, "move", 9)
+    fill(tenant, "work", **limit)
+    wait_elsewhere(tenant, "a fixed key", 6)
+    check_that_only_some_fit(tenant, ["move_messages", "q", "work", "--all"], 4, 9)
+
+
+@pytest.mark.parametrize("way", ["their own expiration", "a further queue"])
+def test_copies_are_followed_to_the_limited_queue(tenant, way):
+    channel = fill(tenant, "q")
+    expiration = str(HOUR_MS) if way == "their own expiration" else None
+    for body in named("m", 9):
+        channel.basic_publish("", "q", body, pika.BasicProperties(expiration=expiration))
+    wait_until(lambda: depth(channel, "q") == 9)
+    fill(tenant, "work", max_length=10)
+    fill(tenant, "other", named("o", 6), message_ttl=HOUR_MS, **TO_WORK)
+    through_other = {"message_ttl": HOUR_MS, **TO_WORK, "dead_letter_routing_key": "other"}
+    fill(tenant, "to", **(TO_WORK if expiration else through_other))
+    check_that_only_some_fit(tenant, COPYING["move"], 4, 9)
+
+
+def test_a_second_redrive_counts_what_the_first_has_left_in_another_retry_queue(tenant):
+    channel = fill(tenant, "dead")
+    fill(tenant, "work", max_length=10)
+    for queue, code in ("a", 0), ("b", 75):
+        fill(tenant, queue, message_ttl=HOUR_MS, **TO_WORK)
+        for _ in range(8):
+            channel.basic_publish("", "dead", "m",
+                                  pika.BasicProperties(headers={"x-death": [{"queue": queue}]}))
+        wait_until(lambda: depth(channel, "dead") == 8)
+        assert tenant.ctl("redrive", "dead", "--trust-headers", check=False).returncode == code
+    wait_until(lambda: [depth(channel, queue) for queue in ("a", "b", "dead")] == [8, 2, 6])
+
+
+def test_messages_that_will_not_expire_into_the_target_take_none_of_its_room(tenant):
+    words = source(tenant, "move", 3)
+    fill(tenant, "to", max_length=3)
+    to_target = {**TO_WORK, "dead_letter_routing_key": "to"}
+    fill(tenant, "lasting", ["a"], **to_target)
+    fill(tenant, "elsewhere", ["b"], message_ttl=HOUR_MS, **TO_WORK)
+    fill(tenant, "unbound", ["c"], message_ttl=HOUR_MS, dead_letter_exchange="amq.direct")
+    consumed = fill(tenant, "consumed", ["d", "e"], message_ttl=HOUR_MS, **to_target)
+    consumed.basic_qos(prefetch_count=1)
+    next(consumed.consume("consumed"))
+    assert tenant.json(*words)["removed"] == 3
+
+
+@pytest.mark.parametrize("target", ["work", "to"])
+def test_a_retry_can_be_brought_forward_although_not_all_retries_fit(tenant, target):
+    fill(tenant, "work", max_length=3)
+    fill(tenant, "q", named("m", 9), message_ttl=HOUR_MS, **TO_WORK)
+    fill(tenant, "to", message_ttl=HOUR_MS, **TO_WORK)
+    assert tenant.json("move_messages", "q", target, "--limit", "3", "--all")["removed"] == 3

@@ -181,6 +181,32 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     out->passage = w.passage;
 }
 
+bool broker_route_any(struct broker *b, const struct broker_exchange *x, struct broker_route *out)
+{
+    struct routing w = {.broker = b, .todo_cap = 16};
+    w.todo = w.inline_todo;
+    b->route_number++;
+    b->route_count = 0;
+    add_exchange(&w, container_of(x, struct exchange, pub));
+    bool passes_default = false;
+    while (w.todo_count > 0) {
+        struct exchange *next = w.todo[--w.todo_count];
+        passes_default |= next->pub.name.len == 0;
+        list_each(item, &next->bindings) {
+            routing_follow(&w, list_entry(item, struct binding, in_source));
+        }
+        struct exchange *alternate = next->has_alternate ? vhost_exchange(next->vhost, next->alternate) : NULL;
+        if (alternate) {
+            pass_on(&w, alternate);
+        }
+    }
+    if (w.todo != w.inline_todo) {
+        free(w.todo);
+    }
+    *out = (struct broker_route){.count = b->route_count, .queues = b->route};
+    return !passes_default;
+}
+
 struct rng *broker_route_rng(struct broker *b)
 {
     return &b->rng;

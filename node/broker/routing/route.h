@@ -35,6 +35,9 @@ struct broker_route {
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
                   const struct span *keys, uint32_t keys_count, struct span headers, struct span properties,
                   const struct broker_subscribers *subscribers, struct broker_route *out);
+// Gives the queues that any message may reach from the exchange. Returns false, and only some of them, if it
+// may reach every queue, which it does through the default exchange.
+bool broker_route_any(struct broker *b, const struct broker_exchange *x, struct broker_route *out);
 // The exchanges of events and traces take only what the broker publishes straight to them. No binding,
 // alternate exchange or dead-letter exchange leads into one.
 bool broker_exchange_is_reserved(const struct broker_exchange *x);

@@ -9,6 +9,7 @@
 #include "node/mgmt/json.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/appender.h"
+#include "node/mgmt/messages/feeders.h"
 #include "node/mgmt/messages/target_account.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
@@ -27,9 +28,25 @@ struct destination {
     struct target_account account;
     bool is_asking;      // For its counts. The answer frees a destination whose mover is gone.
     uint64_t held_size;  // Of the last message that was held for it.
-    struct map fed;      // The destinations that expect its backlog as dead letters.
-    json_t *listed_name;
-    bool expects_earlier_feeders;  // See expect_earlier_feeders.
+    bool knows_feeders;  // The account expects what waits in other queues.
+    bool is_fed_by_source;
+    // The last message, as mover.number has it, whose copy would come here, and the last one that would
+    // expire from the source into this queue if it were not moved.
+    uint64_t reached_by, bound_for;
+};
+
+enum hold_reason {
+    HOLD_FULL,
+    HOLD_CROWDED,   // The target needs its room for the dead letters of other queues.
+    HOLD_OVERFLOW,  // The queue is not the message's target, but would get it when it expires.
+};
+
+// A queue that the current copy would reach.
+struct hop {
+    const struct broker_queue *queue;
+    struct destination *destination;
+    bool has_key;  // A dead-letter routing key has replaced its own.
+    struct span key;
 };
 
 struct mover {
@@ -38,8 +55,10 @@ struct mover {
     uint32_t waiting;          // Outcomes and counts that are awaited, each once for a destination.
     struct destination *held;  // For which the last message was held, or the first that a plan found full.
     uint64_t fitting;          // In a plan, the messages before that one.
-    bool holds_dead_letter;    // `held` is not that message's target, but would get it when it expires.
-    struct buf onward;         // The queues with a limit into which the current copy would expire.
+    enum hold_reason hold_reason;
+    struct feeders *feeders;  // NULL until a queue with a length limit is met.
+    uint64_t number;          // Of the current message.
+    struct buf hops;          // Its target, and then the queues into which it would expire.
     uint64_t taken_bytes;
     struct buf header, annotations;  // Scratch.
     struct replay_buffers copy;
@@ -142,15 +161,52 @@ static struct destination *destination_of(struct mover *m, const struct broker_q
     d = mem_alloc(sizeof(*d));
     *d = (struct destination){.group = q->target->group, .mover = m, .name = escape_name(q->name)};
     queue_target_copy(&d->target, q->target);
-    map_init_keyed(&d->fed);
-    d->listed_name = json_span(q->name);
     target_account_init(&d->account, d->group, mover_room_of(q), m->config.planned);
     d->account.lifetime = lifetime_of(q);
     map_put(&m->destinations, d->group, d);
-    if (room_needs_counts(&d->account.room)) {
+    return d;
+}
+
+// Returns false while the counts of the queues that dead-letter into `q` are awaited.
+static bool expect_feeders(struct mover *m, struct destination *d, const struct broker_queue *q,
+                           const struct queue_publish *p)
+{
+    if (!m->feeders) {
+        const struct mover_config *c = &m->config;
+        m->feeders = feeders_create(
+            &(struct feeders_config){c->queues, c->broker, c->source_group, c->idle, c->ctx}, vhost_of(m));
+    }
+    struct feeder_backlog backlog;
+    if (!feeders_count(m->feeders, vhost_of(m), q, &backlog)) {
+        return false;
+    }
+    if (backlog.unreachable.text[0] != '\0' && !m->config.accepts_loss) {
+        note(m->failure, &backlog.unreachable,
+             "cannot be reached, and may dead-letter into a queue with a length limit");
+        return false;
+    }
+    // Where sizes lack a part that counts here, it is taken to be as large as in this copy.
+    const uint64_t understated = d->account.room.is_log ? backlog.count : backlog.bodies_only;
+    const uint64_t part = room_size_of(&d->account.room, p) - p->body.len;
+    target_account_expect(&d->account, backlog.count, backlog.bytes + understated * part);
+    d->account.largest_feeder = backlog.largest;
+    d->is_fed_by_source = backlog.includes_source && m->config.removes;
+    d->knows_feeders = true;
+    return true;
+}
+
+// Returns false while counts are awaited. The feeders come first, so that a message which expires meanwhile
+// is counted twice rather than not at all.
+static bool learn_counts(struct mover *m, struct destination *d, const struct broker_queue *q,
+                         const struct queue_publish *p)
+{
+    if (d->account.room.limit != ROOM_UNLIMITED && !d->knows_feeders && !expect_feeders(m, d, q, p)) {
+        return false;
+    }
+    if (!d->account.is_measured && !d->is_asking) {
         ask_counts(d);
     }
-    return d;
+    return d->account.is_measured;
 }
 
 static bool takes(const struct destination *d, uint64_t size)
@@ -158,134 +214,172 @@ static bool takes(const struct destination *d, uint64_t size)
     return target_account_admits(&d->account, size, d->mover->config.accepts_loss);
 }
 
-static bool takes_dead_letter(const struct destination *d, uint64_t size)
+static bool spares(const struct destination *d, uint64_t size)
 {
-    return target_account_is_known(&d->account) &&
-           (d->mover->config.accepts_loss || room_fits(&d->account.room, size));
+    return d->mover->config.accepts_loss || target_account_has_spare_room(&d->account, size);
 }
 
 static bool takes_held(const struct mover *m)
 {
-    return (m->holds_dead_letter ? takes_dead_letter : takes)(m->held, m->held->held_size);
+    return (m->hold_reason == HOLD_FULL ? takes : spares)(m->held, m->held->held_size);
 }
 
 // A plan goes on, and remembers only the first destination that was full.
-static void hold(struct mover *m, struct destination *d, uint64_t size, bool is_dead_letter)
+static void hold(struct mover *m, struct destination *d, uint64_t size, enum hold_reason reason)
 {
-    if (!m->held && (!m->config.is_plan || target_account_is_known(&d->account))) {
+    if (!m->held) {
         m->held = d;
-        m->holds_dead_letter = is_dead_letter;
+        m->hold_reason = reason;
         d->held_size = size;
     }
 }
 
 // ---- the queues behind a retry queue ----
 
-static size_t onward_count(const struct mover *m)
+static size_t hop_count(const struct mover *m)
 {
-    return m->onward.len / sizeof(const struct broker_queue *);
+    return m->hops.len / sizeof(struct hop);
 }
 
-static struct destination *onward_at(struct mover *m, size_t i)
+static struct hop hop_at(const struct mover *m, size_t i)
 {
-    return destination_of(m, ((const struct broker_queue *const *)(const void *)m->onward.ptr)[i]);
+    assert(i < hop_count(m));
+    return ((const struct hop *)(const void *)m->hops.ptr)[i];
 }
 
-// Finds where the copy would go if it expired in `q`. A route that depends on headers is trusted, because
-// dead-lettering adds some.
-static void follow_expiry(struct mover *m, struct target_account *account, const struct broker_queue *q,
-                          const struct queue_publish *p)
+// Routes a message that expires in the hop's queue, and gives the hop the key that the message then has.
+static struct broker_route route_dead_letter(struct mover *m, struct hop *hop, const struct queue_publish *p)
 {
     struct queue_settings s;
-    broker_queue_settings(q, &s);
+    broker_queue_settings(hop->queue, &s);
+    if (s.has_dead_letter_key) {
+        hop->has_key = true;
+        hop->key = s.dead_letter_key;
+    }
     struct broker_vhost *v = vhost_of(m);
     const struct broker_exchange *x = broker_exchange_find(v, s.dead_letter_exchange);
     struct broker_route route = {.is_cacheable = true};
     if (x) {
-        broker_route(m->config.broker, v, x, s.has_dead_letter_key ? &s.dead_letter_key : p->routing_keys,
-                     s.has_dead_letter_key ? 1 : p->routing_keys_count, message_headers_of(p->header),
-                     p->header, NULL, &route);
+        broker_route(m->config.broker, v, x, hop->has_key ? &hop->key : p->routing_keys,
+                     hop->has_key ? 1 : p->routing_keys_count, message_headers_of(p->header), p->header, NULL,
+                     &route);
     }
+    return route;
+}
+
+// Adds the queues to which the copy would go if it expired in that of hop `i`. A route that depends on
+// headers is trusted to lead somewhere, because dead-lettering adds some.
+static void follow_expiry(struct mover *m, size_t i, const struct queue_publish *p)
+{
+    struct hop from = hop_at(m, i);
+    struct target_account *account = &from.destination->account;
+    const bool is_to_expire = room_lets_expire(&account->room, i == 0 ? p->expiry_ms : -1);
+    const bool is_retry_target = i == 0 && account->room.forwards_expired;
+    if (!is_to_expire && !is_retry_target) {
+        return;
+    }
+    const struct broker_route route = route_dead_letter(m, &from, p);
     bool arrives = !route.is_cacheable;
-    const bool is_to_expire = !account->room.is_consumed || account->room.ttl_ms == 0;
-    for (uint32_t i = 0; i < route.count; i++) {
-        const struct broker_queue *next = route.queues[i];
-        arrives |= next != q;  // Otherwise it is dropped as a cycle.
-        const enum room_limit limit = mover_room_of(next).limit;
-        const bool waits_for_room = limit == ROOM_REFUSES && account->room.counts_dead_letters;
-        if (next == q || limit == ROOM_UNLIMITED || waits_for_room) {
+    for (uint32_t k = 0; k < route.count; k++) {
+        const struct broker_queue *next = route.queues[k];
+        arrives |= next != from.queue;  // Otherwise it is dropped as a cycle.
+        const struct room room = mover_room_of(next);
+        const bool waits_for_room = room.limit == ROOM_REFUSES && account->room.counts_dead_letters;
+        const bool is_limited = room.limit != ROOM_UNLIMITED;
+        if (next == from.queue || waits_for_room || (!is_limited && !room.forwards_expired)) {
             continue;
         }
-        account->limited_next = escape_name(next->name);
+        if (is_retry_target && is_limited) {
+            account->limited_next = escape_name(next->name);
+        }
         // A message that is moved has left its place in the source.
         const bool returns = m->config.removes && next->target->group == m->config.source_group;
-        if (is_to_expire && !returns) {
-            buf_bytes(&m->onward, &next, sizeof(const struct broker_queue *));
+        struct destination *d = is_to_expire && !returns ? destination_of(m, next) : NULL;
+        if (d && d->reached_by != m->number) {
+            d->reached_by = m->number;
+            buf_bytes(&m->hops, &(struct hop){next, d, from.has_key, from.key}, sizeof(struct hop));
         }
     }
-    if (!arrives) {
+    if (!arrives && is_retry_target) {
         room_end_forwarding(&account->room);
     }
 }
 
-static void expect_backlog(struct destination *next, struct destination *feeder)
+// Lists the hops of a copy. Returns false while counts are awaited.
+static bool follow_copy(struct mover *m, struct hop target, const struct queue_publish *p)
 {
-    if (!map_get(&feeder->fed, next->group)) {
-        map_put(&feeder->fed, next->group, next);
-        target_account_expect(&next->account, feeder->account.room.count, feeder->account.room.bytes);
-    }
-}
-
-// Earlier steps of a redrive may have filled other retry queues that lead to `next`. Returns false while
-// their counts are awaited.
-static bool expect_earlier_feeders(struct mover *m, struct destination *next)
-{
-    if (next->expects_earlier_feeders) {
+    m->number++;
+    m->hops.len = 0;
+    target.destination->reached_by = m->number;
+    buf_bytes(&m->hops, &target, sizeof(target));
+    const struct room *room = &target.destination->account.room;
+    if (!room_needs_counts(room) && (p->expiry_ms < 0 || !room->has_dead_letter_exchange)) {
         return true;
     }
     bool are_known = true;
-    json_t *names = target_account_feeders(&next->account, m->config.planned);
-    for (void *it = json_object_iter(names); it; it = json_object_iter_next(names, it)) {
-        json_t *name = json_object_iter_value(it);
-        const struct broker_queue *q =
-            listed_queue(vhost_of(m), span_of(json_string_value(name), json_string_length(name)));
-        struct destination *feeder = q ? destination_of(m, q) : NULL;
-        if (feeder && target_account_is_known(&feeder->account)) {
-            expect_backlog(next, feeder);
-        } else if (feeder) {
+    for (size_t i = 0; i < hop_count(m); i++) {
+        const struct hop hop = hop_at(m, i);
+        if (learn_counts(m, hop.destination, hop.queue, p)) {
+            follow_expiry(m, i, p);
+        } else {
             are_known = false;
         }
     }
-    next->expects_earlier_feeders = are_known;
     return are_known;
 }
 
-// Returns false while the counts of such a queue are awaited. All that `d` holds is expected in each of them.
-static bool check_onward(struct mover *m, struct destination *d, const struct queue_publish *p)
+// Marks the queues that expect the message already, as a part of the source's backlog.
+static void follow_original(struct mover *m, const struct queue_scanned *message)
 {
-    for (size_t i = 0; i < onward_count(m); i++) {
-        struct destination *next = onward_at(m, i);
-        const uint64_t size = room_size_of(&next->account.room, p);
-        if (!target_account_is_known(&next->account)) {
-            hold(m, next, size, true);
-            return false;
-        }
-        if (!expect_earlier_feeders(m, next)) {
-            return false;
-        }
-        expect_backlog(next, d);
-        if (!takes_dead_letter(next, size)) {
-            hold(m, next, size, true);
+    bool is_expected = false;
+    for (size_t i = 0; i < hop_count(m); i++) {
+        is_expected |= hop_at(m, i).destination->is_fed_by_source;
+    }
+    struct hop source = {.queue = is_expected ? listed_queue(vhost_of(m), m->config.replay.queue) : NULL};
+    if (!source.queue || (message->ttl_ms < 0 && !mover_room_of(source.queue).forwards_expired)) {
+        return;
+    }
+    const struct queue_publish original = queue_publish_of(&message->message);
+    const struct broker_route route = route_dead_letter(m, &source, &original);
+    for (uint32_t i = 0; i < route.count; i++) {
+        struct destination *d = map_get(&m->destinations, route.queues[i]->target->group);
+        if (d) {
+            d->bound_for = m->number;
         }
     }
-    return true;
 }
 
-static void expect_onward(struct mover *m, const struct queue_publish *p)
+// Whether the copy adds to what the hop's queue will have to hold in the end.
+static bool adds_to(const struct mover *m, size_t i)
 {
-    for (size_t i = 0; i < onward_count(m); i++) {
-        struct target_account *account = &onward_at(m, i)->account;
-        target_account_expect_copy(account, room_size_of(&account->room, p));
+    const struct destination *target = hop_at(m, 0).destination, *d = hop_at(m, i).destination;
+    const bool is_bound = d->bound_for == m->number || target->bound_for == m->number;
+    return d->account.room.limit != ROOM_UNLIMITED && !(d->is_fed_by_source && is_bound);
+}
+
+static void check_hops(struct mover *m, const struct queue_publish *p)
+{
+    for (size_t i = 0; i < hop_count(m); i++) {
+        struct destination *d = hop_at(m, i).destination;
+        const uint64_t size = room_size_of(&d->account.room, p);
+        if (i == 0 && !takes(d, size)) {
+            hold(m, d, size, HOLD_FULL);
+        } else if (adds_to(m, i) && !spares(d, size)) {
+            hold(m, d, size, i == 0 ? HOLD_CROWDED : HOLD_OVERFLOW);
+        }
+    }
+}
+
+static void count_hops(struct mover *m, const struct queue_publish *p)
+{
+    for (size_t i = 0; i < hop_count(m); i++) {
+        struct target_account *account = &hop_at(m, i).destination->account;
+        const uint64_t size = room_size_of(&account->room, p);
+        if (adds_to(m, i) && i == 0) {
+            target_account_count_crowding(account, size);
+        } else if (adds_to(m, i)) {
+            target_account_expect_copy(account, size, m->config.is_plan);
+        }
     }
 }
 
@@ -293,25 +387,20 @@ static void expect_onward(struct mover *m, const struct queue_publish *p)
 
 // A queue that has gone is reported by mover_failure.
 static enum mover_outcome append(struct mover *m, const struct broker_queue *q, struct queue_publish *p,
-                                 uint64_t id)
+                                 const struct queue_scanned *message)
 {
     struct destination *d = destination_of(m, q);
     const uint64_t size = room_size_of(&d->account.room, p);
     m->held = m->config.is_plan ? m->held : NULL;
-    m->onward.len = 0;
-    if (d->account.room.forwards_expired) {
-        follow_expiry(m, &d->account, q, p);
-    }
-    if (!takes(d, size)) {
-        hold(m, d, size, false);
-    }
-    if (!target_account_is_known(&d->account) || !check_onward(m, d, p)) {
+    if (!follow_copy(m, (struct hop){.queue = q, .destination = d}, p)) {
         return MOVER_HELD;
     }
+    follow_original(m, message);
+    check_hops(m, p);
     if (m->config.is_plan) {
         m->fitting += m->held == NULL;
+        count_hops(m, p);
         target_account_plan(&d->account, size);
-        expect_onward(m, p);
         m->taken_bytes += p->header.len + p->body.len;
         return MOVER_TAKEN;
     }
@@ -329,9 +418,9 @@ static enum mover_outcome append(struct mover *m, const struct broker_queue *q, 
     m->waiting += !appender_is_waiting(d->appender);
     appender_message(d->appender, p);
     metrics_queue_flow(d->group, METRIC_PUBLISH, 1);
-    buf_u64(&d->ids, id);
+    buf_u64(&d->ids, message->id);
+    count_hops(m, p);
     target_account_send(&d->account, size);
-    expect_onward(m, p);
     m->taken_bytes += p->header.len + p->body.len;
     return MOVER_TAKEN;
 }
@@ -434,7 +523,7 @@ enum mover_outcome mover_send(struct mover *m, const struct queue_scanned *messa
         note(m->skip_reason, &shown, q ? "is the queue that holds the message" : "does not exist");
         return MOVER_SKIPPED;
     }
-    return append(m, q, &p, message->id);
+    return append(m, q, &p, message);
 }
 
 enum mover_outcome mover_replay(struct mover *m, const struct queue_scanned *message)
@@ -459,7 +548,7 @@ enum mover_outcome mover_replay(struct mover *m, const struct queue_scanned *mes
         note(m->failure, &shown, "was deleted");
         return MOVER_HELD;
     }
-    return append(m, q, &p, message->id);
+    return append(m, q, &p, message);
 }
 
 bool mover_has_room(const struct mover *m)
@@ -491,15 +580,13 @@ void mover_report(const struct mover *m, json_t *result)
     uint32_t pos = 0;
     for (const struct destination *d; (d = map_next(&m->destinations, &pos, NULL, NULL));) {
         target_account_report(&d->account, d->name.text, result);
-        uint32_t at = 0;
-        for (const struct destination *next; (next = map_next(&d->fed, &at, NULL, NULL));) {
-            target_account_report_feeder(&next->account, &d->account, d->listed_name, result);
-        }
     }
     const struct destination *d = m->held;
-    if (d && target_account_is_known(&d->account) && (m->config.is_plan || !takes_held(m))) {
-        if (m->holds_dead_letter) {
-            target_account_report_overflow(d->name.text, result);
+    if (d && (m->config.is_plan || !takes_held(m))) {
+        if (m->hold_reason == HOLD_OVERFLOW) {
+            target_account_report_overflow(&d->account, d->name.text, result);
+        } else if (m->hold_reason == HOLD_CROWDED) {
+            target_account_report_crowded(&d->account, d->name.text, result);
         } else {
             target_account_report_full(&d->account, d->name.text, m->config.accepts_loss, result);
         }
@@ -510,7 +597,7 @@ void mover_report(const struct mover *m, json_t *result)
 
 bool mover_is_idle(const struct mover *m)
 {
-    return m->waiting == 0;
+    return m->waiting == 0 && feeders_are_idle(m->feeders);
 }
 
 void mover_take_confirmed(struct mover *m, struct buf *ids)
@@ -567,15 +654,14 @@ void mover_destroy(struct mover *m)
             appender_close(d->appender);
         }
         buf_deinit(&d->ids);
-        map_deinit(&d->fed);
-        json_decref(d->listed_name);
         d->mover = NULL;
         if (!d->is_asking) {
             free(d);
         }
     }
     map_deinit(&m->destinations);
-    buf_deinit(&m->onward);
+    feeders_destroy(m->feeders);
+    buf_deinit(&m->hops);
     buf_deinit(&m->header);
     buf_deinit(&m->annotations);
     replay_buffers_deinit(&m->copy);

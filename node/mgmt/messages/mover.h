@@ -22,7 +22,7 @@ struct mover_config {
     // Unless it is NULL, such a header counts only if this stored user may publish to the exchange and with
     // the key that it names. The empty name may use only the default exchange.
     const char *header_user;
-    struct replay replay;  // For mover_replay, with which a `target` of NULL is the source.
+    struct replay replay;  // It names the source. With mover_replay, that is what a `target` of NULL means.
     bool accepts_loss;     // A copy is sent even if its target drops messages for it.
     bool is_plan;          // Nothing is sent. The copies are only counted, also those that find no room.
     json_t *planned;       // What mover_report has given under that name in the step before, or NULL.

@@ -30,6 +30,7 @@ struct room room_of(const struct queue_settings *settings, const struct queue_ru
         .max_bytes = settings->max_length_bytes < 0 ? UINT64_MAX : (uint64_t)settings->max_length_bytes,
         .is_log = is_log,
         .counts_bodies_only = !is_log && (settings->is_classic || rules->counts_bodies_only),
+        .has_dead_letter_exchange = settings->dead_lettering != QUEUE_DEAD_LETTER_NONE,
         .counts_dead_letters = settings->dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE};
     if (r.max_count == UINT64_MAX && r.max_bytes == UINT64_MAX) {
         r.limit = ROOM_UNLIMITED;
@@ -100,6 +101,14 @@ void room_take(struct room *r, uint64_t count, uint64_t bytes)
 {
     r->count += count;
     r->bytes += bytes;
+}
+
+bool room_lets_expire(const struct room *r, int64_t own_ttl_ms)
+{
+    if (r->forwards_expired && (!r->is_consumed || r->ttl_ms == 0)) {
+        return true;
+    }
+    return r->has_dead_letter_exchange && own_ttl_ms >= 0 && (!r->is_consumed || own_ttl_ms == 0);
 }
 
 bool room_is_short_lived(const struct room *r)

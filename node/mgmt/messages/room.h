@@ -28,6 +28,7 @@ struct room {
     uint64_t lifetime_ms;
     bool forwards_expired;  // Its TTL loses nothing, as long as the dead-letter exchange leads to a queue.
     uint64_t ttl_ms;
+    bool has_dead_letter_exchange;
 
     // These are set by room_measure.
     uint64_t count, bytes;  // What counts towards the limits, with the copies since then.
@@ -47,5 +48,7 @@ void room_measure(struct room *r, const struct queue_info *info);
 uint64_t room_size_of(const struct room *r, const struct queue_publish *copy);  // As the limit counts it.
 bool room_fits(const struct room *r, uint64_t size);
 void room_take(struct room *r, uint64_t count, uint64_t bytes);
+// Whether a message is expected to expire here and be dead-lettered. `own_ttl_ms` is -1 if it has none.
+bool room_lets_expire(const struct room *r, int64_t own_ttl_ms);
 // Whether a copy would expire before anybody can be expected to take it.
 bool room_is_short_lived(const struct room *r);

@@ -20,6 +20,9 @@ void target_account_init(struct target_account *a, uint64_t group, struct room r
     json_t *earlier = json_object_get(planned, key_of(a).text);
     a->planned_count = (uint64_t)json_integer_value(json_array_get(earlier, 0));
     a->planned_bytes = (uint64_t)json_integer_value(json_array_get(earlier, 1));
+    a->planned_coming_count = (uint64_t)json_integer_value(json_array_get(earlier, 2));
+    a->planned_coming_bytes = (uint64_t)json_integer_value(json_array_get(earlier, 3));
+    target_account_expect(a, a->planned_coming_count, a->planned_coming_bytes);
 }
 
 bool target_account_is_known(const struct target_account *a)
@@ -51,7 +54,7 @@ void target_account_measure(struct target_account *a, const struct queue_info *i
     a->last.pushed_out = pushed_out;
     a->last.expired = expired;
     room_measure(&a->room, info);
-    room_take(&a->room, a->planned_count + a->coming_count, a->planned_bytes + a->coming_bytes);
+    room_take(&a->room, a->planned_count, a->planned_bytes);
 }
 
 bool target_account_admits(const struct target_account *a, uint64_t size, bool accepts_loss)
@@ -78,8 +81,8 @@ void target_account_send(struct target_account *a, uint64_t size)
 static uint64_t displaced_by(const struct target_account *a, uint64_t size)
 {
     const struct room *r = &a->room;
-    const uint64_t old_count = rise(a->planned_count + a->coming_count, r->count);
-    const uint64_t old_bytes = rise(a->planned_bytes + a->coming_bytes, r->bytes);
+    const uint64_t old_count = rise(a->planned_count, r->count);
+    const uint64_t old_bytes = rise(a->planned_bytes, r->bytes);
     if (old_count == 0 || old_bytes == 0) {
         return 1;
     }
@@ -104,13 +107,29 @@ void target_account_expect(struct target_account *a, uint64_t count, uint64_t by
 {
     a->coming_count += count;
     a->coming_bytes += bytes;
-    room_take(&a->room, count, bytes);
 }
 
-void target_account_expect_copy(struct target_account *a, uint64_t size)
+bool target_account_has_spare_room(const struct target_account *a, uint64_t size)
 {
-    a->overflowing += !room_fits(&a->room, size);
+    struct room later = a->room;
+    room_take(&later, a->coming_count, a->coming_bytes);
+    return room_fits(&later, size);
+}
+
+void target_account_expect_copy(struct target_account *a, uint64_t size, bool is_plan)
+{
+    a->overflowing += !target_account_has_spare_room(a, size);
     target_account_expect(a, 1, size);
+    if (is_plan) {
+        a->planned_coming_count++;
+        a->planned_coming_bytes += size;
+    }
+}
+
+void target_account_count_crowding(struct target_account *a, uint64_t size)
+{
+    // What a full queue drops at once is counted as pushed out.
+    a->crowding += room_fits(&a->room, size) && !target_account_has_spare_room(a, size);
 }
 
 bool target_account_has_lost(const struct target_account *a)
@@ -141,6 +160,12 @@ json_t *target_expiry_text(const struct room *r, const char *name)
 static json_t *overflow_text(const char *name)
 {
     return json_sprintf("queue '%s' has no room within its length limit for the copies that expire into it",
+                        name);
+}
+
+static json_t *crowded_text(const char *name)
+{
+    return json_sprintf("queue '%s' needs the rest of its length limit for messages that will expire into it",
                         name);
 }
 
@@ -182,6 +207,9 @@ void target_account_report(const struct target_account *a, const char *name, jso
     if (a->overflowing > 0) {
         put_under(result, "losses", overflow_text(name), a->overflowing);
     }
+    if (a->crowding > 0) {
+        put_under(result, "losses", crowded_text(name), a->crowding);
+    }
     if (a->expired > 0) {
         put_under(result, "losses", target_expiry_text(&a->room, name), a->expired);
     } else if (a->sent > 0 && a->room.expiry != ROOM_LASTING && !room_is_short_lived(&a->room)) {
@@ -192,29 +220,36 @@ void target_account_report(const struct target_account *a, const char *name, jso
     if (a->sent > 0) {
         put_notices(a, name, result);
     }
-    if (a->planned_count > 0 && (a->room.limit != ROOM_UNLIMITED || a->room.forwards_expired)) {
+    if (a->planned_count + a->planned_coming_count > 0 && a->room.limit != ROOM_UNLIMITED) {
         json_object_set_new(member_of(result, "planned"), key_of(a).text,
-                            json_pack("[I, I]", (json_int_t)a->planned_count, (json_int_t)a->planned_bytes));
+                            json_pack("[I, I, I, I]", (json_int_t)a->planned_count,
+                                      (json_int_t)a->planned_bytes, (json_int_t)a->planned_coming_count,
+                                      (json_int_t)a->planned_coming_bytes));
     }
 }
 
-void target_account_report_feeder(const struct target_account *a, const struct target_account *feeder,
-                                  json_t *name, json_t *result)
+// Takes `text`.
+static void report_no_spare_room(const struct target_account *a, json_t *text, bool is_draining,
+                                 json_t *result)
 {
-    json_t *all = member_of(member_of(result, "planned"), "feeders");
-    json_object_set_new(member_of(all, key_of(a).text), key_of(feeder).text, json_copy(name));
-}
-
-json_t *target_account_feeders(const struct target_account *a, json_t *planned)
-{
-    return json_object_get(json_object_get(planned, "feeders"), key_of(a).text);
-}
-
-void target_account_report_overflow(const char *name, json_t *result)
-{
-    json_object_set_new(result, "full", overflow_text(name));
-    json_object_set_new(result, "is_draining", json_false());
+    const char *feeder = a->largest_feeder.text;
+    json_object_set_new(result, "full",
+                        feeder[0] ? json_sprintf("%s, counting those in queue '%s'", json_string_value(text),
+                                                 feeder)
+                                  : json_incref(text));
+    json_object_set_new(result, "is_draining", json_boolean(is_draining));
     json_object_set_new(result, "can_be_accepted", json_true());
+    json_decref(text);
+}
+
+void target_account_report_overflow(const struct target_account *a, const char *name, json_t *result)
+{
+    report_no_spare_room(a, overflow_text(name), false, result);
+}
+
+void target_account_report_crowded(const struct target_account *a, const char *name, json_t *result)
+{
+    report_no_spare_room(a, crowded_text(name), a->room.is_consumed, result);
 }
 
 void target_account_report_full(const struct target_account *a, const char *name, bool accepts_loss,

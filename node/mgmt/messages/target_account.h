@@ -15,8 +15,12 @@ struct target_account {
     uint64_t pushed_out;                    // Messages that the length limit has removed, or will.
     uint64_t expired;                       // Copies that have expired, or will before anybody takes them.
 
-    // The dead letters that other targets are going to pass on to this queue, and those that will not fit.
-    uint64_t coming_count, coming_bytes, overflowing;
+    // The dead letters that other queues are going to pass on to this one. They are not part of `room`.
+    uint64_t coming_count, coming_bytes;
+    uint64_t planned_coming_count, planned_coming_bytes;  // Those that are the copies of a dry run.
+    uint64_t overflowing;                                 // Copies that will not fit as dead letters.
+    uint64_t crowding;                                    // Copies that take the place of a dead letter.
+    struct escaped_name largest_feeder;                   // The queue that holds most of them, or empty.
 
     // For the notices.
     const char *lifetime;              // Unless it is NULL, the queue is deleted "when its node stops".
@@ -36,10 +40,14 @@ void target_account_measure(struct target_account *a, const struct queue_info *i
 bool target_account_admits(const struct target_account *a, uint64_t size, bool accepts_loss);
 void target_account_send(struct target_account *a, uint64_t size);
 void target_account_plan(struct target_account *a, uint64_t size);  // As if every loss were accepted.
-// The next two are for a queue that gets the dead letters of a target. The first takes those that were in the
-// target already, and the second a copy, which counts as a loss unless it fits.
+// Notes dead letters that wait in other queues.
 void target_account_expect(struct target_account *a, uint64_t count, uint64_t bytes);
-void target_account_expect_copy(struct target_account *a, uint64_t size);
+// Whether one more message fits beside all dead letters that are expected.
+bool target_account_has_spare_room(const struct target_account *a, uint64_t size);
+// Notes a copy that will come as a dead letter, and counts as a loss unless it fits.
+void target_account_expect_copy(struct target_account *a, uint64_t size, bool is_plan);
+// Before a copy is sent or planned: it counts as a loss if it leaves no room for a dead letter.
+void target_account_count_crowding(struct target_account *a, uint64_t size);
 bool target_account_has_lost(const struct target_account *a);
 
 // "queue 'q' is at its length limit, ..." for a room with a limit, and the same for one with an expiry.
@@ -47,14 +55,10 @@ json_t *target_limit_text(const struct room *r, const char *name);
 json_t *target_expiry_text(const struct room *r, const char *name);
 // Adds to a step's "losses", "notices" and "planned". `name` is escaped.
 void target_account_report(const struct target_account *a, const char *name, json_t *result);
-// Notes in a step's "planned" that the retry queue `feeder` passes its messages on to this one. `name` is the
-// feeder's, as listings show it.
-void target_account_report_feeder(const struct target_account *a, const struct target_account *feeder,
-                                  json_t *name, json_t *result);
-// An object whose values are the names that earlier steps have noted in that way, or NULL.
-json_t *target_account_feeders(const struct target_account *a, json_t *planned);
-// As the next one, for a copy that would not fit into this queue as a dead letter.
-void target_account_report_overflow(const char *name, json_t *result);
+// As the last one, for a copy that would not fit into this queue as a dead letter.
+void target_account_report_overflow(const struct target_account *a, const char *name, json_t *result);
+// The same for a copy that would take the place of a dead letter.
+void target_account_report_crowded(const struct target_account *a, const char *name, json_t *result);
 // Sets a step's "full", "is_draining" and "can_be_accepted", for a copy that was not admitted.
 void target_account_report_full(const struct target_account *a, const char *name, bool accepts_loss,
                                 json_t *result);

@@ -640,6 +640,7 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .counters = queue_fsm_extra(f)->counters,
         .ready_bytes = f->ready_bytes + queue_fsm_extra(f)->delayed_bytes,  // As in RabbitMQ.
         .unacked_bytes = f->unacked_bytes,
+        .lacks_deadlines = !f->may_expire,
         .has_waiting_consumer = queue_fsm_has_waiting_consumer(f),
     };
     add_account(r, info);
