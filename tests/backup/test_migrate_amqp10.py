@@ -1,6 +1,7 @@
 """A queued message moves in the encoding in which it was published, whether that is AMQP 1.0 or 0-9-1."""
 import contextlib
 import decimal
+import json
 import signal
 import uuid
 
@@ -10,7 +11,7 @@ import pytest
 import amqp10
 import amqp10_client
 from mqtt_raw import Mqtt
-from switch import OTHER_BROKERS, PASSWORD, Switch, kill, lone_broker, put
+from switch import OTHER_BROKERS, PASSWORD, Switch, delete, kill, lone_broker, put
 from waiting import wait_until
 from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
@@ -464,6 +465,49 @@ def test_an_interrupted_run_and_its_repeat_drop_nothing(s, other, warren, fault)
         await_ready(s, 30)
     s.run("--from", code=75 if fault is kill else 0)
     assert s.numbers(warren, "q") == list(range(30))
+
+
+def hold_before_its_last_delivery(s, channel, limit, ready):
+    """Returns the tag of the first message, which has one delivery left once it is given back."""
+    fail_the_first(s, 1, limit - 1, ready)
+    return channel.basic_get("q")[0].delivery_tag
+
+
+@like_version_4_2
+@pytest.mark.parametrize("returned, runs, code", [
+    (BARE[0], [priced(), task(1)], 0), (task(0), [priced(), task(1)], 75),
+    (priced("own"), [task(1), priced()], 0), (BARE[0], [task(1), priced()], 75)],
+    ids=["1.0 read in 1.0", "0-9-1 read in 1.0", "0-9-1 read in 0-9-1", "1.0 read in 0-9-1"])
+def test_a_message_that_a_consumer_returns_for_its_last_delivery_between_the_readings_arrives(
+        s, other, warren, returned, runs, code):
+    """A decimal header changes the protocol of the second reading, which therefore stores twice."""
+    s.fill(other, "q", "quorum", [], limited(3))
+    publish(s, other, [returned, *runs])
+    with s.channel(other) as channel:
+        tag = hold_before_its_last_delivery(s, channel, 3, ready=3)
+
+        def give_back(_):
+            channel.basic_nack(tag)
+            await_ready(s, 2)
+        assert s.interrupt(lambda data: b"load_messages" in data, give_back, "--from") == code
+    if code == 0:
+        check(s, warren, [runs[0], returned, runs[1]])
+    else:
+        assert len(s.take(warren, "q")) == 3
+
+
+@like_version_4_2
+def test_a_last_delivery_that_warren_refuses_is_named(s, other, warren, capfd):
+    s.fill(other, "q", "quorum", range(3), limited(2))
+    fail_the_first(s, 3, 2, ready=3)
+    s.run("--from", "--definitions-only")
+
+    def remove(_):
+        delete(warren, "queues", s.vhost, "q")
+    assert s.interrupt(lambda data: b"load_messages" in data, remove, "--from", "--messages-only") == 75
+    rows = json.loads(capfd.readouterr().out)
+    assert [row["messages"] for row in rows if row["kind"] == "deliveries"] == [3]
+    assert s.take(other, "q") == []
 
 
 @like_version_4_2

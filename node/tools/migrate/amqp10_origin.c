@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/tools/migrate/amqp10_origin.h"
 #include "node/base/crc32c.h"
+#include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/message/convert_values.h"
 #include "node/message/message.h"
@@ -148,8 +149,13 @@ struct origin_note origin_note_of(struct span delivered)
     }
     struct amqp10_value header[AMQP10_HEADER_FIELDS];
     amqp10_fields_read(&s.header, header, AMQP10_HEADER_FIELDS);
+    // The header of these versions leaves out the deliveries that were merely given back.
+    const uint64_t failures =
+        max_u64(header[AMQP10_DELIVERY_COUNT].number, amqp10_find(&s.annotations, "x-delivery-count").number);
+    const bool is_first = header[AMQP10_FIRST_ACQUIRER].number != 0;
     return (struct origin_note){.origin = origin_of(&s),
-                                .is_first = header[AMQP10_FIRST_ACQUIRER].number != 0,
+                                .is_first = is_first,
+                                .failures = is_first ? 0 : (int64_t)min_u64(failures, INT64_MAX),
                                 .data_crc = crc_of_data(&s),
                                 .body_crc = crc32c(0, s.body.ptr, s.body.len)};
 }

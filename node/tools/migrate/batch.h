@@ -25,7 +25,8 @@ struct batch {
     bool exceeds_limits;     // As in struct fit.
     bool has_no_spare_room;  // Warren's queue takes only as many messages as are asked for.
     struct return_rules returns;
-    uint64_t read_once;  // Messages that were too near their delivery limit to be searched for AMQP 1.0.
+    uint64_t read_once;  // Messages that were too near their delivery limit to learn their own encoding.
+    uint64_t exhausted;  // Messages that were read in their last delivery, and that Warren did not store.
     // Nothing is acknowledged. If Warren fails, the source stays usable, and `failure` has the reason.
     bool leaves_messages;
     // Unless NULL, the same holds, and this array has a place for each tag that notes whether Warren stored

@@ -25,7 +25,9 @@ enum {
     STARVED_MS = 5000,  // A queue with ready messages that sends none for this long has another consumer.
 };
 
-static const char UNSENDABLE[] = "the source cannot send one of the queue's messages in AMQP 1.0";
+#define UNSENDABLE "the source cannot send one of the queue's messages in AMQP 1.0"
+static const char UNSENDABLE_UNDER_LIMIT[] =
+    UNSENDABLE ", and has dropped any that a consumer had just returned for its last delivery";
 
 struct transfer {
     struct source source;
@@ -165,7 +167,7 @@ static uint32_t move_unconverted(struct transfer *t, uint32_t count, uint32_t re
             t->wire = amqp10_connect(t->batch.migration, t->batch.vhost);
         } else {
             t->wire = NULL;  // Each further attempt would count another failed delivery.
-            judge_late_conversion(t, count, UNSENDABLE);
+            judge_late_conversion(t, count, t->batch.returns.limit < 0 ? UNSENDABLE : UNSENDABLE_UNDER_LIMIT);
         }
     }
     return t->source.failure[0] ? 0 : count;
@@ -371,6 +373,13 @@ static void warn_of_earlier_messages(struct transfer *t, json_t *queue, bool is_
     migration_report(t->batch.migration, "order", queue, "warning", -1, text);
 }
 
+static void name_conversions(struct transfer *t, uint64_t count, const char *why)
+{
+    struct migration *m = t->batch.migration;
+    (losses_are_accepted(m) ? losses_foresee : losses_record)(
+        m, (struct loss){"conversion", t->queue, count, "unconverted message"}, why);
+}
+
 static void transfer_messages(struct transfer *t, json_t *queue, struct source_counts counts)
 {
     if (migration_is_stream(queue)) {
@@ -383,10 +392,13 @@ static void transfer_messages(struct transfer *t, json_t *queue, struct source_c
         move_queue(t, counts);
     }
     struct migration *m = t->batch.migration;
-    (losses_are_accepted(m) ? losses_foresee : losses_record)(
-        m, (struct loss){"conversion", queue, t->batch.read_once, "unconverted message"},
-        "they were too near their delivery limit to be read twice, and have moved as AMQP 0-9-1; any from "
-        "AMQP 1.0 have lost properties such as subject");
+    name_conversions(
+        t, t->batch.read_once,
+        "they were too near their delivery limit to be read twice, and may have been converted between AMQP "
+        "1.0 and AMQP 0-9-1, which loses properties such as subject, or headers that are tables");
+    losses_record(m, (struct loss){"deliveries", queue, t->batch.exhausted, NULL},
+                  "Warren did not store them in their last delivery, so the source has dropped or "
+                  "dead-lettered them");
 }
 
 // A queue has one row, however often it is transferred.

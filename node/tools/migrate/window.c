@@ -11,6 +11,8 @@
 //
 // A queue that counts the first reading towards a delivery limit is read in that order too. A message near
 // the limit is not given back but stored as it was read, which only AMQP 0-9-1 does without loss for most.
+// A consumer may return another such message between the readings. If the second then gets its last delivery,
+// it is stored in the form in which it came.
 #include "node/tools/migrate/window.h"
 #include "node/base/crc32c.h"
 #include "node/base/mem.h"
@@ -35,9 +37,15 @@ enum {
 struct seen {
     struct origin_note note;  // After a reading in AMQP 0-9-1, its origin is not known.
     bool is_taken_in_amqp10;  // By the second reading.
-    bool is_near_limit;       // It must not be given back.
     uint64_t tag;             // Of a first reading in AMQP 0-9-1.
     size_t at, len;  // In `kept`: the delivery with ORIGIN_AMQP10_OR_MQTT, or the record in AMQP 0-9-1.
+};
+
+// A message that the source has delivered in one run.
+struct held {
+    uint64_t tag;           // The source's tag or delivery id.
+    bool is_last_delivery;  // The source drops it if it is given back.
+    bool may_be_converted;  // It was given to the batch in a form that may not be its own.
 };
 
 struct window {
@@ -54,9 +62,9 @@ struct window {
     struct buf kept, scratch;
     struct buf deliveries;  // Those of a run in AMQP 1.0, each behind its length.
 
-    // The messages of one run that were given to the batch, which has their positions as tags.
-    uint32_t added;
-    uint64_t tags[RUN_MAX];  // The source's tags or delivery ids.
+    // The messages of one run. Those that are given to the batch have their positions as tags.
+    uint32_t held_count;
+    struct held held[RUN_MAX];
     bool is_stored[RUN_MAX];
 };
 
@@ -104,10 +112,11 @@ static int64_t failures_of(const struct source_message *message)
 static void note_amqp09_message(struct window *w, struct source_message *message)
 {
     const uint32_t crc = crc32c(0, message->record.body.ptr, message->record.body.len);
-    struct seen seen = {.note = {.is_first = !message->is_redelivered, .data_crc = crc, .body_crc = crc},
+    struct seen seen = {.note = {.is_first = !message->is_redelivered,
+                                 .failures = failures_of(message),
+                                 .data_crc = crc,
+                                 .body_crc = crc},
                         .is_taken_in_amqp10 = !origin_has_decimal(message->record.properties),
-                        .is_near_limit =
-                            !amqp10_survives_two_readings(w->batch->returns, failures_of(message)),
                         .tag = message->tag,
                         .at = w->kept.len};
     load_record_put(&w->kept, &message->record);
@@ -211,12 +220,31 @@ static struct source_message kept_message(const struct window *w, const struct s
     return message;
 }
 
-static uint64_t add_tag(struct window *w, uint64_t tag)
+static bool is_last_delivery(const struct window *w, int64_t failures)
 {
-    assert(w->added < RUN_MAX);
-    w->tags[w->added] = tag;
-    w->is_stored[w->added] = false;
-    return w->added++;
+    return w->batch->returns.limit >= 0 && failures >= w->batch->returns.limit;
+}
+
+// Returns the message's position in the run.
+static uint64_t hold(struct window *w, uint64_t tag, int64_t failures)
+{
+    assert(w->held_count < RUN_MAX);
+    w->held[w->held_count] = (struct held){.tag = tag, .is_last_delivery = is_last_delivery(w, failures)};
+    w->is_stored[w->held_count] = false;
+    return w->held_count++;
+}
+
+// Returns how many messages from the start of the run Warren has stored without a gap.
+static uint32_t store_run(struct window *w)
+{
+    batch_flush(w->batch);
+    uint32_t stored = 0;
+    for (uint32_t i = 0; i < w->held_count; i++) {
+        stored += stored == i && w->is_stored[i];
+        w->batch->read_once += w->is_stored[i] && w->held[i].may_be_converted;
+        w->batch->exhausted += !w->is_stored[i] && w->held[i].is_last_delivery;
+    }
+    return stored;
 }
 
 // Stores these messages of the first reading, and removes them from the window.
@@ -225,22 +253,20 @@ static void take_those_near_limit(struct window *w)
     struct seen *all = (void *)w->seen.ptr;
     size_t left = 0;
     for (size_t i = 0; i < seen_count(w);) {
-        bool may_be_amqp10[RUN_MAX];
-        for (w->added = 0; i < seen_count(w) && w->added < RUN_MAX; i++) {
-            if (!all[i].is_near_limit) {
+        for (w->held_count = 0; i < seen_count(w) && w->held_count < RUN_MAX; i++) {
+            if (amqp10_survives_two_readings(w->batch->returns, all[i].note.failures)) {
                 all[left++] = all[i];
                 continue;
             }
             struct source_message message = kept_message(w, &all[i]);
-            message.tag = add_tag(w, all[i].tag);
-            may_be_amqp10[message.tag] = all[i].is_taken_in_amqp10;
+            message.tag = hold(w, all[i].tag, all[i].note.failures);
+            w->held[message.tag].may_be_converted = all[i].is_taken_in_amqp10;
             batch_add_from_queue(w->batch, &message);
         }
-        batch_flush(w->batch);
-        for (uint32_t k = 0; k < w->added; k++) {
+        store_run(w);
+        for (uint32_t k = 0; k < w->held_count; k++) {
             if (w->is_stored[k]) {
-                source_ack(w->batch->source, w->tags[k], false);
-                w->batch->read_once += may_be_amqp10[k];
+                source_ack(w->batch->source, w->held[k].tag, false);
             }
         }
     }
@@ -306,49 +332,44 @@ static const struct seen *recognise(struct window *w, uint32_t crc, uint32_t oth
     return NULL;
 }
 
-static void add_as_amqp10(struct window *w, struct span delivered, uint64_t tag)
+static void add_as_amqp10(struct window *w, struct span delivered, uint64_t position)
 {
     const struct source_message message = {.record = origin_as_published(delivered, &w->scratch),
-                                           .tag = add_tag(w, tag)};
+                                           .tag = position};
     batch_add(w->batch, &message, NULL, 0);
-}
-
-// Returns how many messages from the start of the run Warren has stored without a gap.
-static uint32_t store_run(struct window *w)
-{
-    batch_flush(w->batch);
-    uint32_t stored = 0;
-    while (stored < w->added && w->is_stored[stored]) {
-        stored++;
-    }
-    return stored;
 }
 
 // The first reading has kept the message in AMQP 0-9-1.
 static void add_in_own_form(struct window *w, const struct seen *seen, enum origin origin,
-                            struct span delivered, uint64_t tag)
+                            struct span delivered, uint64_t position)
 {
     struct source_message message = kept_message(w, seen);
     if (origin_is_amqp10(origin, message.record.properties)) {
-        add_as_amqp10(w, delivered, tag);
+        add_as_amqp10(w, delivered, position);
     } else if (origin_ids_agree(delivered, message.record.properties)) {
-        message.tag = add_tag(w, tag);
+        message.tag = position;
         batch_add_from_queue(w->batch, &message);
     } else {
         w->is_outdated = true;
     }
 }
 
-static void add_delivery(struct window *w, struct span delivered, uint64_t tag)
+static void add_delivery(struct window *w, struct span delivered, uint64_t id)
 {
     const struct origin_note now = origin_note_of(delivered);
+    const uint64_t position = hold(w, id, now.failures);
     // It may have the same body as the one that was expected.
     w->is_outdated |= w->order == WINDOW_AMQP10_FIRST && now.origin == ORIGIN_AMQP09;
+    // So may one that has failed more often than the first reading accounts for.
+    w->is_outdated |= w->held[position].is_last_delivery;
     const struct seen *seen = recognise(w, now.data_crc, now.body_crc, true);
-    if (seen && w->order == WINDOW_AMQP10_FIRST) {
-        add_as_amqp10(w, delivered, tag);
+    if (w->held[position].is_last_delivery) {
+        w->held[position].may_be_converted = now.origin != ORIGIN_AMQP10;
+        add_as_amqp10(w, delivered, position);
+    } else if (seen && w->order == WINDOW_AMQP10_FIRST) {
+        add_as_amqp10(w, delivered, position);
     } else if (seen) {
-        add_in_own_form(w, seen, now.origin, delivered, tag);
+        add_in_own_form(w, seen, now.origin, delivered, position);
     }
 }
 
@@ -376,7 +397,7 @@ static void take_in_amqp10(struct window *w, uint32_t count)
     if (stored > 0) {
         amqp10_wire_settle(wire, first_id, first_id + stored - 1, AMQP10_ACCEPTED);
     }
-    for (uint32_t i = stored; i < w->added; i++) {
+    for (uint32_t i = stored; i < w->held_count; i++) {
         if (w->is_stored[i]) {
             amqp10_wire_settle(wire, first_id + i, first_id + i, AMQP10_ACCEPTED);
         }
@@ -388,12 +409,17 @@ static void add_received(struct window *w, struct source_message *message)
 {
     const struct load_record *record = &message->record;
     const uint32_t crc = crc32c(0, record->body.ptr, record->body.len);
+    message->tag = hold(w, message->tag, failures_of(message));
+    struct held *held = &w->held[message->tag];
+    w->is_outdated |= held->is_last_delivery;
     w->is_outdated |= w->order == WINDOW_AMQP09_FIRST && !origin_has_decimal(record->properties);
     const struct seen *seen = recognise(w, crc, crc, false);
-    if (seen && origin_is_amqp10(seen->note.origin, record->properties)) {
+    if (held->is_last_delivery) {
+        held->may_be_converted = !origin_has_decimal(record->properties);
+        batch_add_from_queue(w->batch, message);
+    } else if (seen && origin_is_amqp10(seen->note.origin, record->properties)) {
         add_as_amqp10(w, span_of(w->kept.ptr + seen->at, seen->len), message->tag);
     } else if (seen) {
-        message->tag = add_tag(w, message->tag);
         batch_add_again(w->batch, message, seen->note.is_first);
     }
 }
@@ -405,11 +431,11 @@ static void take_in_amqp09(struct window *w, uint32_t count)
     const uint32_t stored = store_run(w);
     source_stop_consuming(s);
     if (stored > 0) {
-        source_ack(s, w->tags[stored - 1], true);
+        source_ack(s, w->held[stored - 1].tag, true);
     }
-    for (uint32_t i = stored; i < w->added; i++) {
+    for (uint32_t i = stored; i < w->held_count; i++) {
         if (w->is_stored[i]) {
-            source_ack(s, w->tags[i], false);
+            source_ack(s, w->held[i].tag, false);
         }
     }
     if (stored < count) {
@@ -426,13 +452,18 @@ static void take_run(struct window *w, uint64_t most)
            seen_at(w, w->next + count)->is_taken_in_amqp10 == is_amqp10) {
         count++;
     }
-    w->added = 0;
+    w->held_count = 0;
     w->has_run = true;
     (is_amqp10 ? take_in_amqp10 : take_in_amqp09)(w, count);
-    w->is_outdated |= w->added < count;
+    w->is_outdated |= w->held_count < count;
 }
 
 // ---- all windows ----
+
+static void pass_over(struct window *w, struct source_message *message)
+{
+    w->batch->exhausted += is_last_delivery(w, failures_of(message));
+}
 
 // What the last run has given back is behind the rest of the window now, which must therefore go round again.
 static void restore_order(struct window *w)
@@ -443,7 +474,7 @@ static void restore_order(struct window *w)
         return;
     }
     if (w->order == WINDOW_AMQP09_FIRST) {
-        receive_amqp09(w, rest, note_amqp09_message);
+        receive_amqp09(w, rest, pass_over);
         requeue_all(w);
         source_count(w->batch->source);
         return;
