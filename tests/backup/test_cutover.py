@@ -316,9 +316,9 @@ def test_a_cutover_waits_for_a_delayed_retry(s, other, warren):
     def return_it(_):
         held.basic_reject(tag)
         held.connection.close()
-    # Such a queue cannot be searched for messages of AMQP 1.0.
-    assert s.interrupt(lambda data: b"max-connections" in data, return_it,
-                       "--from", "--cutover", "--accept-loss") == 0
+    # RabbitMQ cannot tell whether such a queue has messages of AMQP 1.0.
+    flags = ["--accept-loss"] * hasattr(other, "version")
+    assert s.interrupt(lambda data: b"max-connections" in data, return_it, "--from", "--cutover", *flags) == 0
     assert s.numbers(warren, "q") == [0]
 
 

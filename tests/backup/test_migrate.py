@@ -184,7 +184,7 @@ def test_a_run_that_is_killed_loses_nothing(migration, box, kind):
             running.kill()
     wait_until(lambda: migration.counts(migration.source, "q").consumer_count == 0)
 
-    row = migration.run(*["--accept-loss"] * (kind == "auto-delete"))["messages", "q"]
+    row = migration.run()["messages", "q"]
     assert 0 < row["messages"] < count
     if kind == "stream":
         assert row["detail"].startswith("resumed at offset")
@@ -414,7 +414,7 @@ UNLIMITED = {"x-delivery-limit": -1}
 def test_a_copy_leaves_more_than_a_prefetch_count_at_the_source_in_order(migration, kind, options):
     count = 2300
     migration.fill("q", kind, count, **options)
-    row = migration.run("--copy", *["--accept-loss"] * ("auto_delete" in options))["messages", "q"]
+    row = migration.run("--copy")["messages", "q"]
     assert (row["action"], row["messages"]) == ("copy", count)
     again = migration.run("--copy", code=0 if kind == "stream" else 75)["messages", "q"]
     assert (again["action"], again["messages"]) == ("copy" if kind == "stream" else "refused", 0)
@@ -453,7 +453,7 @@ def test_a_full_queue_in_warren_counts_no_failed_delivery_at_the_source(migratio
     migration.run("--definitions-only")
     policy = {"pattern": "q", "definition": {"max-length": 20, "overflow": "reject-publish"}}
     Api(migration.target).put(path("policies", migration.vhost, "full"), policy)
-    row = migration.run(*options, *["--accept-loss"] * (limit == 0), code=75)["messages", "q"]
+    row = migration.run(*options, code=75)["messages", "q"]
     assert row["action"] == "incomplete" and "refused" in row["detail"]
     left = migration.read(migration.source, "q", "quorum", 1200 if options else 1200 - row["messages"])
     assert not any("x-delivery-count" in (properties.headers or {}) for _, properties, _ in left)

@@ -318,14 +318,22 @@ def test_an_mqtt_request_looks_the_same_to_a_worker_after_the_move(s, other, war
     assert seen(warren) == before and before[0] == "id"
 
 
-@only_from_version_4
-@pytest.mark.parametrize("options, declaration", [
+unreadable_queues = pytest.mark.parametrize("options, declaration", [
     *((options, {"auto_delete": True}) for options in ((), ("--cutover",), ("--copy",))),
     ((), {"arguments": {"x-queue-type": "quorum", "x-delivery-limit": 0}}),
     (("--cutover",), {"arguments": {"x-queue-type": "quorum", "x-delayed-retry-type": "all",
                                     "x-delayed-retry-min": 1000}})])
+only_from_warren = pytest.mark.parametrize("other", [OTHER_BROKERS[0]], indirect=True)
+
+
+def is_warren(broker):
+    return not hasattr(broker, "version")
+
+
+@only_from_version_4
+@unreadable_queues
 def test_a_queue_that_cannot_be_read_twice_needs_the_flag(s, other, warren, options, declaration):
-    """Its publisher has gone, so nothing tells of the AMQP 1.0 message."""
+    """Only another Warren tells which of the messages is of AMQP 1.0."""
     with s.channel(other) as channel:
         channel.queue_declare("q", durable=True, **declaration)
     publish(s, other, [task(0), BARE[0]])
@@ -333,8 +341,53 @@ def test_a_queue_that_cannot_be_read_twice_needs_the_flag(s, other, warren, opti
         done = s.call("--from", *options, *dry_run)
         assert done.returncode == (65 if "--cutover" in options else 75)
         assert "--accept-loss" in done.stdout + done.stderr
-    assert s.run("--from", *options, "--accept-loss")["conversion", "q", "lose"]["messages"] == 2
+    row = s.run("--from", *options, "--accept-loss")["conversion", "q", "lose"]
+    assert row["messages"] == (1 if is_warren(other) else 2)
     assert len(s.take(warren, "q")) == 2
+
+
+@only_from_warren
+@unreadable_queues
+def test_such_a_queue_of_warren_needs_no_flag_without_amqp10_messages(s, other, warren, options, declaration):
+    with s.channel(other) as channel:
+        channel.queue_declare("q", durable=True, **declaration)
+    publish(s, other, [task(0), priced()])
+    for dry_run in ["--dry-run"], []:
+        assert not any(kind == "conversion" for kind, _, _ in s.run("--from", *options, *dry_run))
+    check(s, warren, [task(0), priced()])
+
+
+@only_from_warren
+def test_an_amqp10_message_is_found_at_the_end_of_a_long_backlog(s, other):
+    with s.connect(other) as connection:
+        channel = connection.channel()
+        channel.queue_declare("q", durable=True, auto_delete=True)
+        for _ in range(10500):
+            channel.basic_publish("", "q", "")
+    await_ready(s, 10500)
+    s.run("--from", "--dry-run")
+    publish(s, other, BARE[:1])
+    assert "up to 1 " in s.run("--from", "--dry-run", code=75)["messages", "q", "refused"]["detail"]
+
+
+@only_from_warren
+def test_a_message_that_arrives_after_the_search_for_amqp10_is_named(s, other, warren, capfd):
+    with s.channel(other) as channel:
+        channel.queue_declare("q", durable=True, auto_delete=True)
+    publish(s, other, [task(0), task(1)])
+    code = s.interrupt(lambda data: b"load_messages" in data, lambda _: publish(s, other, BARE[:1]), "--from")
+    rows = json.loads(capfd.readouterr().out)
+    assert (code, [row["messages"] for row in rows if row["kind"] == "conversion"]) == (75, [1])
+    assert len(s.take(warren, "q")) == 3
+
+
+@pytest.mark.parametrize("other", [OTHER_BROKERS[2]], indirect=True)
+def test_rabbitmq_leaves_no_mark_on_a_message_that_it_has_converted(s, other):
+    """That is why one reading in AMQP 0-9-1 cannot tell whether a subject was lost."""
+    s.fill(other, "q", "classic", [])
+    publish(s, other, [BARE[0], (pika.BasicProperties(delivery_mode=2), b"body")])
+    converted, plain = ((vars(got), body) for _, got, body in s.take(other, "q"))
+    assert converted == plain
 
 
 @only_from_version_4
@@ -388,7 +441,7 @@ def test_rabbitmq_3_gets_the_properties_of_amqp10_as_its_own_plugin_stores_them(
 
 @pytest.fixture
 def compatibility_4_2(s, other):
-    if not hasattr(other, "version"):
+    if is_warren(other):
         put(other, "vhosts", s.vhost, compatibility=4.2)
 
 
@@ -467,31 +520,26 @@ def test_an_interrupted_run_and_its_repeat_drop_nothing(s, other, warren, fault)
     assert s.numbers(warren, "q") == list(range(30))
 
 
-def hold_before_its_last_delivery(s, channel, limit, ready):
-    """Returns the tag of the first message, which has one delivery left once it is given back."""
-    fail_the_first(s, 1, limit - 1, ready)
-    return channel.basic_get("q")[0].delivery_tag
-
-
 @like_version_4_2
-@pytest.mark.parametrize("returned, runs, code", [
-    (BARE[0], [priced(), task(1)], 0), (task(0), [priced(), task(1)], 75),
-    (priced("own"), [task(1), priced()], 0), (BARE[0], [task(1), priced()], 75)],
+@pytest.mark.parametrize("returned, expected, code", [
+    (BARE[0], task(1), 0), (task(0), task(1), 75), (priced("own"), priced(), 0), (BARE[0], priced(), 75)],
     ids=["1.0 read in 1.0", "0-9-1 read in 1.0", "0-9-1 read in 0-9-1", "1.0 read in 0-9-1"])
 def test_a_message_that_a_consumer_returns_for_its_last_delivery_between_the_readings_arrives(
-        s, other, warren, returned, runs, code):
-    """A decimal header changes the protocol of the second reading, which therefore stores twice."""
+        s, other, warren, returned, expected, code):
+    """The first reading stores a message near its limit. The consumer returns its own at that moment."""
+    near, expected = priced("near"), (expected[0], b"another body")
     s.fill(other, "q", "quorum", [], limited(3))
-    publish(s, other, [returned, *runs])
+    publish(s, other, [returned, near, expected])
+    fail_the_first(s, 2, 2, ready=3)
     with s.channel(other) as channel:
-        tag = hold_before_its_last_delivery(s, channel, 3, ready=3)
+        tag = channel.basic_get("q")[0].delivery_tag
 
         def give_back(_):
             channel.basic_nack(tag)
-            await_ready(s, 2)
+            await_ready(s, 1)
         assert s.interrupt(lambda data: b"load_messages" in data, give_back, "--from") == code
     if code == 0:
-        check(s, warren, [runs[0], returned, runs[1]])
+        check(s, warren, [near, returned, expected])
     else:
         assert len(s.take(warren, "q")) == 3
 
@@ -525,9 +573,31 @@ def test_returned_messages_that_do_not_fit_stay_at_the_source(s, other, warren):
 @like_version_4_2
 def test_a_delivery_limit_of_1_leaves_no_room_for_a_second_reading(s, other, warren):
     s.fill(other, "q", "quorum", range(3), limited(1))
+    publish(s, other, BARE[:1])
     assert "--accept-loss" in s.run("--from", code=75)["messages", "q", "refused"]["detail"]
     s.run("--from", "--accept-loss")
-    assert s.numbers(warren, "q") == [0, 1, 2]
+    assert [body for _, _, body in s.take(warren, "q")] == [b"0", b"1", b"2", b"body"]
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("other", ["4.2.5"], indirect=True)
+def test_delayed_retries_that_rabbitmq_4_2_ignores_need_no_flag(s, other, warren):
+    s.fill(other, "q", "quorum", [], {"x-delayed-retry-type": "all", "x-delayed-retry-min": 60000})
+    publish(s, other, [task(0), BARE[0]])
+    s.run("--from")
+    check(s, warren, [task(0), BARE[0]])
+
+
+@only_from_warren
+@pytest.mark.parametrize("compatibility", [3, 4.2])
+@pytest.mark.parametrize("failures, flags, code", [(1, (), 0), (2, (), 75), (2, ("--accept-loss",), 75)])
+def test_a_copy_that_warren_counts_is_refused_only_for_a_last_delivery(s, other, compatibility, failures,
+                                                                       flags, code):
+    put(other, "vhosts", s.vhost, compatibility=compatibility)
+    s.fill(other, "q", "quorum", range(3), limited(2))
+    fail_the_first(s, 1, failures, ready=3)
+    s.run("--from", "--copy", *flags, code=code)
+    assert s.numbers(other, "q") == [0, 1, 2]
 
 
 @pytest.mark.parametrize("other", [OTHER_BROKERS[0]], indirect=True)
@@ -535,4 +605,6 @@ def test_a_delivery_limit_of_1_leaves_no_room_for_a_second_reading(s, other, war
 def test_only_compatibility_3_hides_the_origin_of_messages(s, other, compatibility, code):
     put(other, "vhosts", s.vhost, compatibility=compatibility)
     s.fill(other, "q", "classic", range(3))
+    s.run("--from")
+    publish(s, other, BARE[:1])
     s.run("--from", code=code)

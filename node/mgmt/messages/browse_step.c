@@ -229,6 +229,10 @@ static void show(struct step *s, const struct queue_scanned *m)
                   m->acquired_count > 0 || message_is_redelivered(stored->annotations), "delivery_count",
                   (json_int_t)m->delivery_count, "properties", properties_to_json(stored->header),
                   "payload_bytes", (json_int_t)stored->body.len);
+    if (s->scan) {
+        const bool is_amqp10 = message_encoding_of(m->message.header) == MESSAGE_AMQP10;
+        json_object_set_new(object, "amqp10", json_boolean(is_amqp10));
+    }
     if (s->scan && has_field(s, "follows")) {
         json_object_set_new(object, "state", json_string("arrived"));
     }

@@ -4,6 +4,8 @@
 #include "node/tools/migrate/remote_vhost.h"
 #include <stdio.h>
 
+enum { VERSION_WITH_DELAYED_RETRIES = 403 };  // Earlier ones ignore their arguments.
+
 bool amqp10_is_stored_remotely(const struct migration *m)
 {
     return migration_remote_version(m) >= 400;
@@ -63,6 +65,12 @@ static double compatibility_of(const struct migration *m, json_t *queue)
     return migration_remote_is_warren(m) ? json_number_value(compatibility) : 0;
 }
 
+static bool behaves_like_version_3(const struct migration *m, json_t *queue)
+{
+    const double compatibility = compatibility_of(m, queue);
+    return compatibility > 0 && compatibility < 4;
+}
+
 struct return_rules amqp10_return_rules(const struct migration *m, json_t *queue)
 {
     if (!migration_has_type(queue, "quorum")) {
@@ -70,9 +78,11 @@ struct return_rules amqp10_return_rules(const struct migration *m, json_t *queue
     }
     json_t *origin = restore_get(m->plan.origin, queue);
     json_t *policy = json_object_get(origin, "effective_policy_definition");
-    const int64_t limit = delivery_limit(m, queue, origin);
-    const bool is_old =
-        migration_remote_version(m) < VERSION_WITH_FREE_REQUEUE || compatibility_of(m, queue) > 4;
+    const bool is_like_3 = behaves_like_version_3(m, queue);
+    const bool has_no_limit = is_like_3 && migration_own_delivery_limit(m, queue) == DELIVERY_LIMIT_UNSET;
+    const int64_t limit = has_no_limit ? -1 : delivery_limit(m, queue, origin);
+    const bool is_old = migration_remote_version(m) < VERSION_WITH_FREE_REQUEUE || is_like_3 ||
+                        compatibility_of(m, queue) > 4;
     const char *position = text_at(policy, "requeue-position");
     const bool depends_on_limit = position[0] ? strcmp(position, "back-unless-limited") == 0 : is_old;
     struct return_rules rules = {.goes_back = depends_on_limit ? limit < 0 : strcmp(position, "back") == 0};
@@ -91,7 +101,9 @@ static const char *judge_quorum_queue(const struct migration *m, json_t *queue)
 {
     json_t *origin = restore_get(m->plan.origin, queue), *arguments = json_object_get(queue, "arguments");
     json_t *policy = json_object_get(origin, "effective_policy_definition");
-    if (delays_returns(arguments, "x-delayed-retry-type") || delays_returns(policy, "delayed-retry-type")) {
+    const bool asks_for_delay =
+        delays_returns(arguments, "x-delayed-retry-type") || delays_returns(policy, "delayed-retry-type");
+    if (asks_for_delay && migration_remote_version(m) >= VERSION_WITH_DELAYED_RETRIES) {
         return "the queue delays a message that is given back, and so cannot be read twice; let it drain "
                "first";
     }
@@ -110,8 +122,7 @@ const char *amqp10_why_unreadable(const struct migration *m, json_t *queue)
     if (json_is_true(json_object_get(queue, "auto_delete"))) {
         return "an auto-delete queue would be deleted if it were read in AMQP 1.0; let it drain first";
     }
-    const double compatibility = compatibility_of(m, queue);
-    if (compatibility > 0 && compatibility < 4) {
+    if (behaves_like_version_3(m, queue)) {
         return "the vhost behaves like RabbitMQ 3, and gives every message a subject in AMQP 1.0";
     }
     return migration_has_type(queue, "quorum") ? judge_quorum_queue(m, queue) : NULL;

@@ -11,7 +11,9 @@
 #include "node/base/percent.h"
 #include "node/tools/ctl/backup.h"
 #include "node/tools/ctl/interrupt.h"
+#include "node/tools/migrate/amqp10_access.h"
 #include "node/tools/migrate/http.h"
+#include "node/tools/migrate/survey.h"
 #include <stdio.h>
 
 enum { QUIET_MS = 500 };  // After this long without a message, the source is asked whether it has any.
@@ -65,6 +67,21 @@ static const char *judge_delivery_limit(struct batch *b)
     return NULL;
 }
 
+// A vhost of another Warren may count a requeue as the older versions of RabbitMQ do.
+static const char *judge_last_deliveries(struct batch *b, json_t *queue)
+{
+    const int64_t limit = amqp10_return_rules(b->migration, queue).limit;
+    if (limit < 0 || !migration_remote_is_warren(b->migration)) {
+        return NULL;
+    }
+    const struct survey survey = survey_queue(b->migration, queue);
+    if (survey.is_complete && survey.most_failures < limit) {
+        return NULL;
+    }
+    return "the source counts a copy against its delivery limit, and could drop a message; lift the limit "
+           "there";
+}
+
 void copy_plan(struct batch *b, struct copy *c, json_t *queue, struct source_counts counts, bool is_in_warren)
 {
     *c = (struct copy){.uses_get = json_is_true(json_object_get(queue, "auto_delete"))};
@@ -79,6 +96,7 @@ void copy_plan(struct batch *b, struct copy *c, json_t *queue, struct source_cou
         c->refusal = "its single active consumer cannot hold more than 65535 messages";
     } else if (b->is_quorum) {
         c->refusal = judge_delivery_limit(b);
+        c->refusal = c->refusal ? c->refusal : judge_last_deliveries(b, queue);
     }
 }
 

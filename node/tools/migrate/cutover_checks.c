@@ -12,6 +12,7 @@
 #include "node/tools/migrate/remote_clients.h"
 #include "node/tools/migrate/stream_out.h"
 #include "node/tools/migrate/stream_pool.h"
+#include "node/tools/migrate/survey.h"
 #include <stdio.h>
 
 enum { SILENT_NODE_MS = 5000 };
@@ -406,7 +407,7 @@ static void report_pause(struct cutover *c, size_t clients, json_t *vhost)
     migration_report(m, "cutover", vhost, "pause", b.messages, detail);
 }
 
-// Such a queue cannot be searched for messages of AMQP 1.0, so all that it has are counted.
+// Such a queue cannot be read twice, so all that it has are counted, unless the source tells their encodings.
 static void foresee_conversions(struct migration *m)
 {
     for (size_t i = 0; i < json_array_size(m->rows); i++) {
@@ -417,7 +418,9 @@ static void foresee_conversions(struct migration *m)
         if (why && !json_object_get(queue, QUEUE_GOES_WITH_CONSUMERS)) {
             const int64_t count = json_integer_value(json_array_get(row, ROW_MESSAGES)) +
                                   number_at(restore_get(m->statistics, queue), "messages_delayed");
-            json_decref(conversion_judge(m, (struct conversion){queue, (uint64_t)count, why}));
+            const struct survey survey = survey_queue(m, queue);
+            const uint64_t doubtful = survey.is_complete ? survey.amqp10 : (uint64_t)count;
+            json_decref(conversion_judge(m, (struct conversion){queue, doubtful, why}));
         }
     }
 }

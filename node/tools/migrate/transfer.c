@@ -15,6 +15,7 @@
 #include "node/tools/migrate/fit.h"
 #include "node/tools/migrate/losses.h"
 #include "node/tools/migrate/stream_in.h"
+#include "node/tools/migrate/survey.h"
 #include "node/tools/migrate/window.h"
 #include <stdio.h>
 
@@ -40,6 +41,7 @@ struct transfer {
     struct fit fit;
     const char *refusal;         // Why the queue is not read, or NULL.
     json_t *conversion_refusal;  // It may be NULL.
+    struct survey survey;        // It is complete if it has found no message of AMQP 1.0.
     bool is_auto_delete;
     bool keeps_offsets;
     bool is_resumed;  // An earlier run has copied a part of the stream.
@@ -108,10 +110,23 @@ static void move_by_consumer(struct transfer *t, uint32_t ready)
     }
 }
 
+// Returns how many of `count` messages may be of AMQP 1.0.
+static uint32_t count_doubtful(struct transfer *t, uint32_t count)
+{
+    const struct survey survey = survey_queue(t->batch.migration, t->queue);
+    if (survey.is_complete && survey.amqp10 == 0) {
+        t->survey = survey;
+    }
+    return survey.is_complete ? (uint32_t)min_u64(count, survey.amqp10) : count;
+}
+
 // Returns why the `count` messages must stay at the source, or NULL if they may move as AMQP 0-9-1.
 static const char *judge_conversion(struct transfer *t, uint32_t count, const char *why)
 {
     assert(!t->conversion_refusal);
+    if (count == 0) {
+        return NULL;
+    }
     snprintf(t->note, sizeof(t->note), CONVERSION_REMARK ", because %s", why);
     t->conversion_refusal = conversion_judge(t->batch.migration, (struct conversion){t->queue, count, why});
     return json_string_value(t->conversion_refusal);
@@ -120,7 +135,7 @@ static const char *judge_conversion(struct transfer *t, uint32_t count, const ch
 // The same once the transfer has begun. It fails the source if they must stay.
 static void judge_late_conversion(struct transfer *t, uint32_t count, const char *why)
 {
-    const char *refusal = t->source.failure[0] ? NULL : judge_conversion(t, count, why);
+    const char *refusal = t->source.failure[0] ? NULL : judge_conversion(t, count_doubtful(t, count), why);
     if (refusal) {
         source_fail(&t->source, "%s", refusal);
     }
@@ -304,7 +319,7 @@ static void plan_encodings(struct transfer *t, uint32_t ready)
     if (why) {
         // The plan of a cutover judges these queues later, with the messages that their consumers hold.
         if (!m->remote || !m->command->is_dry_run) {
-            t->refusal = judge_conversion(t, ready, why);
+            t->refusal = judge_conversion(t, count_doubtful(t, ready), why);
         }
         return;
     }
@@ -313,8 +328,11 @@ static void plan_encodings(struct transfer *t, uint32_t ready)
         t->wire = wire;
         t->batch.returns = amqp10_return_rules(m, t->queue);
         t->order = t->batch.returns.limit >= 0 ? WINDOW_AMQP09_FIRST : WINDOW_AMQP10_FIRST;
-    } else if (losses_are_accepted(m)) {
-        t->refusal = judge_conversion(t, ready, wire->failure);
+        return;
+    }
+    const uint32_t doubtful = count_doubtful(t, ready);
+    if (doubtful == 0 || losses_are_accepted(m)) {
+        t->refusal = judge_conversion(t, doubtful, wire->failure);
     } else {
         source_fail(&t->source, "%s. With " BALANCE_FLAG ", any messages of AMQP 1.0 move as AMQP 0-9-1",
                     wire->failure);
@@ -396,6 +414,11 @@ static void transfer_messages(struct transfer *t, json_t *queue, struct source_c
         t, t->batch.read_once,
         "they were too near their delivery limit to be read twice, and may have been converted between AMQP "
         "1.0 and AMQP 0-9-1, which loses properties such as subject, or headers that are tables");
+    if (t->survey.is_complete && t->batch.confirmed > 0) {
+        name_conversions(t, min_u64(survey_arrivals(m, queue, &t->survey), t->batch.confirmed),
+                         "they arrived after the queue was searched for messages of AMQP 1.0, and any such "
+                         "have lost properties such as subject; stop the publishers first");
+    }
     losses_record(m, (struct loss){"deliveries", queue, t->batch.exhausted, NULL},
                   "Warren did not store them in their last delivery, so the source has dropped or "
                   "dead-lettered them");
