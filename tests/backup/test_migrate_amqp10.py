@@ -545,6 +545,26 @@ def test_a_message_that_a_consumer_returns_for_its_last_delivery_between_the_rea
 
 
 @like_version_4_2
+@pytest.mark.parametrize("marks", [[("k", 1), ("k", 2)], [("k", "a"), ("k", "b")], [("a", 1), ("b", 1)]],
+                         ids=["integers", "texts", "routing keys"])
+def test_a_returned_message_is_not_taken_for_another_with_the_same_body(s, other, warren, marks):
+    s.fill(other, "q", "quorum", [], limited(10))
+    with s.channel(other) as channel:
+        channel.queue_bind("q", "amq.fanout")
+        for key, value in marks[0], ("near", decimal.Decimal(1)), marks[1]:
+            channel.basic_publish("amq.fanout", key, b"body", priced("n", value)[0])
+    with s.channel(other) as channel:
+        tag = channel.basic_get("q")[0].delivery_tag
+        fail_the_first(s, 1, 9, ready=2)
+
+        def give_back(_):
+            channel.basic_nack(tag)
+            await_ready(s, 1)
+        assert s.interrupt(lambda data: b"load_messages" in data, give_back, "--from") == 0
+    assert sorted((how.routing_key, got.headers["n"]) for how, got, _ in s.take(warren, "q")[1:]) == marks
+
+
+@like_version_4_2
 def test_a_last_delivery_that_warren_refuses_is_named(s, other, warren, capfd):
     s.fill(other, "q", "quorum", range(3), limited(2))
     fail_the_first(s, 3, 2, ready=3)

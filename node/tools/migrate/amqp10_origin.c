@@ -203,13 +203,54 @@ static bool id_agrees(const struct amqp10_value *id, struct span amqp09_id)
     return id->type != AMQP10_STRING || is_long(id) || span_equal(id->bytes, amqp09_id);
 }
 
-bool origin_ids_agree(struct span delivered, struct span amqp09_properties)
+// A table may have a key several times. Values of other types are not compared.
+static bool header_agrees(struct span headers, struct span name, const struct amqp10_value *property)
+{
+    const bool is_integer = property->type >= AMQP10_UBYTE && property->type <= AMQP10_LONG;
+    bool differs = false;
+    struct table_reader entries = table_reader_of(headers);
+    struct span key;
+    for (struct table_value v; table_next(&entries, &key, &v);) {
+        if (!span_equal(key, name)) {
+            continue;
+        }
+        int64_t number;
+        if (is_integer && table_value_integer(&v, &number)) {
+            differs = (uint64_t)number != property->number;
+        } else {
+            differs = property->type == AMQP10_STRING && v.type == TABLE_STRING &&
+                      !span_equal(v.bytes, property->bytes);
+        }
+        if (!differs) {
+            return true;
+        }
+    }
+    return !differs;
+}
+
+static bool route_agrees(const struct amqp10_sections *s, const char *key, struct span amqp09)
+{
+    const struct amqp10_value value = amqp10_find(&s->annotations, key);
+    return id_agrees(&value, amqp09);
+}
+
+bool origin_forms_agree(struct span delivered, const struct load_record *amqp09)
 {
     struct amqp10_sections s;
     struct content_properties p;
     if (amqp10_sections_read(delivered, &s) != RC_OK ||
-        content_properties_read(amqp09_properties, &p) != RC_OK) {
+        content_properties_read(amqp09->properties, &p) != RC_OK) {
         return true;
+    }
+    if (!route_agrees(&s, "x-exchange", amqp09->exchange) ||
+        !route_agrees(&s, "x-routing-key", amqp09->routing_key)) {
+        return false;
+    }
+    struct amqp10_items items = amqp10_items_of(&s.application_properties);
+    for (struct amqp10_value key, value; amqp10_next(&items, &key) && amqp10_next(&items, &value);) {
+        if (!header_agrees(p.headers, key.bytes, &value)) {
+            return false;
+        }
     }
     struct amqp10_value fields[AMQP10_PROPERTY_FIELDS];
     amqp10_fields_read(&s.properties, fields, AMQP10_PROPERTY_FIELDS);

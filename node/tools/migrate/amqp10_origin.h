@@ -26,8 +26,9 @@ bool origin_is_amqp10(enum origin origin, struct span amqp09_properties);
 // Whether a header has a decimal at any depth. Such a message was published in AMQP 0-9-1, and RabbitMQ may
 // fail to send it in AMQP 1.0.
 bool origin_has_decimal(struct span amqp09_properties);
-// Returns false if the message ids or the correlation ids show that these are two messages.
-bool origin_ids_agree(struct span delivered, struct span amqp09_properties);
+// Returns false if their routes, their ids, or a header with a text or an integer show that these are two
+// messages.
+bool origin_forms_agree(struct span delivered, const struct load_record *amqp09);
 
 // Turns a delivery back into what was published. The record points into `delivered` and into `storage`,
 // which is overwritten. It has the route that the annotations named, and the header of an AMQP 1.0 message.

@@ -346,7 +346,7 @@ static void add_in_own_form(struct window *w, const struct seen *seen, enum orig
     struct source_message message = kept_message(w, seen);
     if (origin_is_amqp10(origin, message.record.properties)) {
         add_as_amqp10(w, delivered, position);
-    } else if (origin_ids_agree(delivered, message.record.properties)) {
+    } else if (origin_forms_agree(delivered, &message.record)) {
         message.tag = position;
         batch_add_from_queue(w->batch, &message);
     } else {
