@@ -15,7 +15,7 @@ from http_api import Api, path
 from stream_client import StreamClient
 from tenants import Tenant, depth
 from waiting import LIMIT_S, wait_until
-from warren import build
+from warren import Cluster, build
 
 QUEUES = ["quorum", "classic"]
 COPYING = {"move": ["move_messages", "q", "to", "--all"], "replay": ["replay", "q", "--to", "to", "--all"]}
@@ -474,3 +474,19 @@ def test_a_retry_can_be_brought_forward_although_not_all_retries_fit(tenant, tar
     fill(tenant, "q", named("m", 9), message_ttl=HOUR_MS, **TO_WORK)
     fill(tenant, "to", message_ttl=HOUR_MS, **TO_WORK)
     assert tenant.json("move_messages", "q", target, "--limit", "3", "--all")["removed"] == 3
+
+
+@pytest.mark.long
+def test_a_retry_queue_that_is_down_stops_a_move_unless_losses_are_accepted():
+    with Cluster(3) as cluster:
+        tenant = Tenant(cluster)
+        tenant.ctl("set_permissions", "guest", ".*", ".*", ".*")
+        here = {"queue_leader_locator": "client-local"}
+        fill(tenant, "q", ["m"], **here)
+        fill(tenant, "to", max_length=9, **here)
+        fill(tenant, "other", node="n3", message_ttl=HOUR_MS, dead_letter_exchange="", **here)
+        cluster.do("stop", "n3")
+        assert "queue 'other' cannot be reached" in tenant.ctl(*COPYING["move"], "--dry-run").stderr
+        done = tenant.ctl(*COPYING["move"], check=False)
+        assert done.returncode == 75 and "queue 'other' cannot be reached" in done.stderr
+        assert tenant.json(*COPYING["move"], "--accept-loss")["removed"] == 1

@@ -233,10 +233,9 @@ static void report_no_spare_room(const struct target_account *a, json_t *text, b
                                  json_t *result)
 {
     const char *feeder = a->largest_feeder.text;
-    json_object_set_new(result, "full",
-                        feeder[0] ? json_sprintf("%s, counting those in queue '%s'", json_string_value(text),
-                                                 feeder)
-                                  : json_incref(text));
+    json_t *whole = json_sprintf("%s, counting those in queue '%s'", json_string_value(text), feeder);
+    json_object_set(result, "full", feeder[0] ? whole : text);
+    json_decref(whole);
     json_object_set_new(result, "is_draining", json_boolean(is_draining));
     json_object_set_new(result, "can_be_accepted", json_true());
     json_decref(text);
