@@ -14,6 +14,7 @@ import pytest
 from http_api import Api, path
 from stream_client import StreamClient
 from tenants import Tenant, depth
+from turns import no_stall
 from waiting import LIMIT_S, wait_until
 from warren import Cluster, build
 
@@ -490,3 +491,20 @@ def test_a_retry_queue_that_is_down_stops_a_move_unless_losses_are_accepted():
         done = tenant.ctl(*COPYING["move"], check=False)
         assert done.returncode == 75 and "queue 'other' cannot be reached" in done.stderr
         assert tenant.json(*COPYING["move"], "--accept-loss")["removed"] == 1
+
+
+@pytest.mark.long
+def test_counting_many_retry_queues_does_not_stall_a_worker(tmp_path):
+    retry = {"x-message-ttl": HOUR_MS, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "to"}
+    queues = {"q": {}, "to": {"x-max-length": 10}, **{f"retry{n}": retry for n in range(8000)}}
+    definitions = tmp_path / "definitions.json"
+    definitions.write_text(json.dumps({"queues": [
+        {"vhost": "/", "name": name, "durable": True, "arguments": {"x-queue-type": "classic", **arguments}}
+        for name, arguments in queues.items()]}))
+    with Cluster(1, "warren.workers = 1\n") as cluster:
+        cluster.ctl("n1", "import_definitions", str(definitions), "--timeout", "600", timeout=600)
+        for queue, count in ("q", "9"), ("retry7999", "6"):
+            cluster.ctl("n1", "publish", queue, "body", "--count", count)
+        with no_stall(cluster):
+            done = cluster.ctl("n1", *COPYING["move"], check=False)
+        assert done.returncode == 75 and "stopped after 4 messages" in done.stderr

@@ -11,8 +11,9 @@
 struct feeders_config {
     struct queue_service *queues;
     struct broker *broker;
+    const char *vhost;
     uint64_t source_group;    // See `includes_source`.
-    void (*idle)(void *ctx);  // All counts have come. It must not call this interface.
+    void (*idle)(void *ctx);  // A count has ended. It must not call this interface.
     void *ctx;
 };
 
@@ -25,10 +26,9 @@ struct feeder_backlog {
 };
 
 struct feeders;
-// It reads the dead-letter exchanges of all queues of the vhost, and does not notice later changes.
-struct feeders *feeders_create(const struct feeders_config *config, struct broker_vhost *v);
+// The first count reads the dead-letter exchanges of all queues of the vhost. Later changes are not noticed.
+struct feeders *feeders_create(const struct feeders_config *config);
 void feeders_destroy(struct feeders *f);  // Accepts NULL, as the next one does.
 bool feeders_are_idle(const struct feeders *f);
-// Returns false while counts are awaited. Call it again once they have come.
-bool feeders_count(struct feeders *f, struct broker_vhost *v, const struct broker_queue *q,
-                   struct feeder_backlog *out);
+// Returns false while this or another queue's feeders are being counted. Call it again once it is idle.
+bool feeders_count(struct feeders *f, const struct broker_queue *q, struct feeder_backlog *out);

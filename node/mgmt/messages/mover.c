@@ -174,10 +174,10 @@ static bool expect_feeders(struct mover *m, struct destination *d, const struct 
     if (!m->feeders) {
         const struct mover_config *c = &m->config;
         m->feeders = feeders_create(
-            &(struct feeders_config){c->queues, c->broker, c->source_group, c->idle, c->ctx}, vhost_of(m));
+            &(struct feeders_config){c->queues, c->broker, c->vhost, c->source_group, c->idle, c->ctx});
     }
     struct feeder_backlog backlog;
-    if (!feeders_count(m->feeders, vhost_of(m), q, &backlog)) {
+    if (!feeders_count(m->feeders, q, &backlog)) {
         return false;
     }
     if (backlog.unreachable.text[0] != '\0' && !m->config.accepts_loss) {
