@@ -410,6 +410,43 @@ START_TEST(a_publish_is_not_confirmed_if_the_removal_of_the_record_overtakes_it)
 }
 END_TEST
 
+// Writes enough metadata for its log to be replaced by a snapshot.
+static void outgrow_metadata_log(void)
+{
+    enum { VALUE_BYTES = 500000, WRITES = 48 };
+    char *value = mem_zalloc(VALUE_BYTES + 1);
+    for (int i = 0; i < WRITES; i++) {
+        memset(value, 'a' + i % 2, VALUE_BYTES);
+        value[0] = value[VALUE_BYTES - 1] = '"';
+        run(world_request("set_global_parameter", "filler", value, NULL));
+    }
+    free(value);
+}
+
+// The publisher's node never sees the command that removes the record. In the second run, it finds another
+// queue of that name.
+START_TEST(a_publish_is_not_confirmed_if_its_node_learns_of_the_deletion_from_a_snapshot)
+{
+    begin_with_classic_queue(true);
+    struct peer *deleter = peer_open(DIALECT_AMQP09, 0), *publisher = open_confirmed(3);
+    ck_assert(world_inject(fixture.world, WORLD_CUT_OFF, 3, 0, 5 * SIM_S));
+    publish_mandatory(publisher);
+    put_delete(deleter, true);
+    peer_flush(deleter);
+    wait_ms(3000);
+    ck_assert(has_method(deleter, AMQP_QUEUE_DELETE_OK_ID));
+    if (_i > 0) {
+        amqp09_declare(deleter, "q", "classic", 0);
+    }
+    outgrow_metadata_log();
+    ck_assert_uint_ne(world_node_faults(fixture.world, 3), 0);
+    ck_assert(!has_method(publisher, AMQP_BASIC_NACK_ID));
+    wait_ms(30000);
+    ck_assert(has_method(publisher, AMQP_BASIC_NACK_ID) && !has_method(publisher, AMQP_BASIC_ACK_ID));
+    fixture_end();
+}
+END_TEST
+
 // The deletion begins during every step of a change to Raft, or back, and a message follows it closely.
 START_TEST(a_deletion_stays_true_across_a_change_of_engine)
 {
@@ -605,6 +642,8 @@ int main(void)
     tcase_add_loop_test(tests, a_publish_is_not_confirmed_if_the_leader_is_lost_after_deciding, 0,
                         4 * LOSS_STEPS);
     tcase_add_loop_test(tests, a_publish_is_not_confirmed_if_the_removal_of_the_record_overtakes_it, 0, 2);
+    tcase_add_loop_test(tests, a_publish_is_not_confirmed_if_its_node_learns_of_the_deletion_from_a_snapshot,
+                        0, 2);
     tcase_add_loop_test(tests, a_deletion_stays_true_across_a_change_of_engine, 0, 4 * LOSS_STEPS);
     tcase_add_loop_test(tests, a_deletion_is_answered_as_soon_as_its_queue_has_decided, 0, 4);
     tcase_add_loop_test(tests, a_refusal_by_the_queue_reaches_another_node, 0, 2);
