@@ -156,8 +156,13 @@ enum link_action {
     LINK_CANCEL,
     // For a remote end that consumes. The answer comes behind a cancellation that the broker has sent before.
     LINK_PING,
+    // For a remote end that does not publish. It adds a consumer of the stream `name`, whose messages are not
+    // passed on. So the end fails if that stream is deleted, even while it has no other consumer. Until
+    // LINK_UNWATCH, the refusal of a declaration fails it too.
+    LINK_WATCH,
+    LINK_UNWATCH,
     // AMQP 1.0 only: `name` is the address to which the end publishes. The arguments are values to set
-    // in every message (end/sections.h). That protocol has only this action and the three before it, and any
+    // in every message (end/sections.h). That protocol has only this action and the five before it, and any
     // refusal fails its end.
     LINK_ATTACH_TARGET,
 };

@@ -4,6 +4,9 @@ The messages are equal, and have no id or timestamp. Warren 0.6.0 and RabbitMQ d
 """
 import contextlib
 import itertools
+import re
+import socket
+import threading
 
 import pytest
 
@@ -20,6 +23,10 @@ PROTOCOLS = ["amqp091", "amqp10"]
 BROKERS = {"warren": lambda: Cluster(1),
            "0.6.0": lambda: Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_6)}),
            "rabbitmq": lambda: RabbitMQ("4.3")}
+WITHOUT_ID = [pytest.param("0.6.0", marks=pytest.mark.long),
+              pytest.param("rabbitmq", marks=pytest.mark.alone)]
+# A consumer that starts at a numbered offset, in either protocol.
+RESUMING = re.compile(rb"x-stream-offsetl|stream-offset-spec[\x44\x53\x80]")
 numbers = itertools.count()
 
 
@@ -29,8 +36,7 @@ def near_node():
         yield running
 
 
-@pytest.fixture(scope="module", params=["warren", pytest.param("0.6.0", marks=pytest.mark.long),
-                                        pytest.param("rabbitmq", marks=pytest.mark.alone)])
+@pytest.fixture(scope="module", params=["warren", *WITHOUT_ID])
 def far_node(request):
     with BROKERS[request.param]() as running:
         yield running
@@ -68,9 +74,41 @@ def locked_out(near, far):
     far.put(path("permissions", far.vhost, "reader"), EVERYTHING)
 
 
-def read_from(near, far, protocol, start, **keys):
+@contextlib.contextmanager
+def delaying(far, count, action):
+    """Gives the port of a relay. Once, a connection's `count`th resuming consumer waits for `action`."""
+    actions = [action]
+
+    def copy(source, target, left):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                if RESUMING.search(data) and (left := left - 1) == 0 and actions:
+                    actions.pop()()
+                target.sendall(data)
+        with contextlib.suppress(OSError):
+            target.shutdown(socket.SHUT_RDWR)
+        source.close()
+
+    def accept():
+        with contextlib.suppress(OSError):
+            while True:
+                link, broker = listener.accept()[0], socket.create_connection(address)
+                for arguments in (link, broker, count), (broker, link, 0):
+                    threading.Thread(target=copy, args=arguments, daemon=True).start()
+
+    address = "127.0.0.1", far.broker.port("n1", "amqp")
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=accept, daemon=True).start()
+        yield listener.getsockname()[1]
+        listener.shutdown(socket.SHUT_RDWR)
+    assert not actions
+
+
+def read_from(near, far, protocol, start, port=None, **keys):
     source = far.side("src", protocol, "in")
     source["src_uri"] = source["src_uri"].replace("guest:guest", "reader:secret")
+    if port:
+        source["src_uri"] = source["src_uri"].replace(f":{far.broker.port('n1', 'amqp')}", f":{port}")
     near.shovel("s", **source, **near.side("dest", "amqp091", "out", is_local=True),
                 src_consumer_args={"x-stream-offset": start},
                 src_predeclared=None if protocol == "amqp10" else True, **keys)
@@ -116,6 +154,37 @@ def test_one_connection_is_enough_to_tell(sites, protocol, is_replaced):
         else:
             far.publish("", "in", b"last")
     assert near.bodies("out", b"last")[:7] == [*BODIES * (1 + is_replaced), b"last"]
+
+
+@pytest.mark.parametrize("far_node", WITHOUT_ID, indirect=True)
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_a_stream_that_is_replaced_just_after_its_check_is_read_from_its_start(sites, protocol):
+    near, far = sites
+    far.put(path("user-limits", "reader", "max-connections"), {"value": 1})
+    with delaying(far, 2, lambda: replace_stream(far)) as port:
+        read_from(near, far, protocol, "first", port)
+        with locked_out(near, far):
+            far.publish("", "in", b"lost with its stream")
+        assert near.bodies("out", b"last") == [*BODIES, *BODIES, b"last"]
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_a_stream_that_is_replaced_during_a_retry_is_read_from_its_start(sites, protocol):
+    near, far = sites
+    policy = "policies", near.vhost, "full"
+
+    def replace_and_accept():
+        replace_stream(far)
+        near.delete(*policy)
+
+    near.put(path(*policy), {"pattern": "out",
+                             "definition": {"max-length": len(BODIES), "overflow": "reject-publish"}})
+    near.queue("out", kind="classic")
+    with delaying(far, 1, replace_and_accept) as port:
+        read_from(near, far, protocol, "first", port)
+        far.publish("", "in", b"lost with its stream")
+        wait_until(lambda: near.ready("out") > len(BODIES), "the retry", step_s=0.05)
+        assert near.bodies("out", b"last") == [*BODIES, *BODIES, b"last"]
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)

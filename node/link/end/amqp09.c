@@ -220,6 +220,14 @@ static void send_topology(struct buf *out, const struct link_request *r)
     case LINK_EXCHANGE_BIND:
         amqp_send_exchange_bind(out, TOPOLOGY_CHANNEL, &bind);
         break;
+    case LINK_WATCH:
+        amqp_send_basic_qos(out, TOPOLOGY_CHANNEL, &(struct amqp_basic_qos){.prefetch_count = 1});
+        amqp_send_basic_consume(out, TOPOLOGY_CHANNEL, &(struct amqp_basic_consume){.queue = r->name});
+        break;
+    case LINK_UNWATCH:  // This also releases the message that the consumer may hold.
+        amqp_send_channel_close(out, TOPOLOGY_CHANNEL,
+                                &(struct amqp_channel_close){.reply_code = REPLY_SUCCESS});
+        break;
     default:
         assert(r->action == LINK_EXCHANGE_UNBIND);
         amqp_send_exchange_unbind(
@@ -287,7 +295,9 @@ static void on_reply(struct amqp09_end *a, uint16_t channel, const struct amqp_m
                                        [LINK_EXCHANGE_UNBIND] = AMQP_EXCHANGE_UNBIND_OK_ID,
                                        [LINK_CONSUME] = AMQP_BASIC_CONSUME_OK_ID,
                                        [LINK_CANCEL] = AMQP_BASIC_CANCEL_OK_ID,
-                                       [LINK_PING] = AMQP_BASIC_QOS_OK_ID};
+                                       [LINK_PING] = AMQP_BASIC_QOS_OK_ID,
+                                       [LINK_WATCH] = AMQP_BASIC_CONSUME_OK_ID,
+                                       [LINK_UNWATCH] = AMQP_CHANNEL_CLOSE_OK_ID};
     const struct link_request *r = end_asked(a->end);
     if (r && r->guard.len > 0 && m->id == AMQP_EXCHANGE_DECLARE_OK_ID) {
         return;
@@ -301,6 +311,10 @@ static void on_reply(struct amqp09_end *a, uint16_t channel, const struct amqp_m
         counts.queue = m->queue_declare_ok.queue;
         counts.messages = m->queue_declare_ok.message_count;
         counts.consumers = m->queue_declare_ok.consumer_count;
+    } else if (r->action == LINK_WATCH) {
+        a->is_watching = true;
+    } else if (r->action == LINK_UNWATCH) {
+        a->is_watching = a->has_topology_channel = false;
     } else if (m->id == AMQP_BASIC_CONSUME_OK_ID) {
         struct span tag = m->basic_consume_ok.consumer_tag;
         counts.stream_id = take_stream_id(&tag, r->key);
@@ -320,7 +334,7 @@ static void on_channel_close(struct amqp09_end *a, uint16_t channel, const struc
     const bool is_refusal = r && channel == channel_of(r) &&
                             (channel == TOPOLOGY_CHANNEL ||
                              (r->action == LINK_CONSUME && end->published == 0 && end->unsettled.count == 0));
-    if (!is_refusal) {
+    if (!is_refusal || (channel == TOPOLOGY_CHANNEL && a->is_watching)) {
         end_fail(end, code, "%.*s", SPAN_TEXT(m->reply_text));
         return;
     }
@@ -367,6 +381,8 @@ static bool on_channel_method(struct amqp09_end *a, uint16_t channel, const stru
                                   &(struct amqp_channel_flow_ok){m->channel_flow.active});
     } else if (channel == DATA_CHANNEL && (m->id == AMQP_BASIC_DELIVER_ID || m->id == AMQP_BASIC_RETURN_ID)) {
         return amqp09_on_content_method(a, m);
+    } else if (a->is_watching && m->id == AMQP_BASIC_DELIVER_ID) {
+        return true;
     } else if (channel == DATA_CHANNEL && m->id == AMQP_BASIC_ACK_ID) {
         amqp09_on_confirm(a, m->basic_ack.delivery_tag, m->basic_ack.multiple, false);
     } else if (channel == DATA_CHANNEL && m->id == AMQP_BASIC_NACK_ID) {
@@ -394,7 +410,8 @@ static bool on_frame(struct amqp09_end *a, const struct amqp_frame *f)
     if (f->type == AMQP_FRAME_HEADER && is_data && a->step == CONTENT_HEADER) {
         return amqp09_on_content_header(a, f->payload);
     }
-    if (f->type == AMQP_FRAME_HEARTBEAT) {
+    const bool is_content = f->type == AMQP_FRAME_HEADER || f->type == AMQP_FRAME_BODY;
+    if (f->type == AMQP_FRAME_HEARTBEAT || (is_content && f->channel == TOPOLOGY_CHANNEL && a->is_watching)) {
         return true;
     }
     if (f->type != AMQP_FRAME_METHOD || f->channel > TOPOLOGY_CHANNEL) {

@@ -23,6 +23,7 @@ struct amqp09_end {
     enum amqp09_stage stage;
     uint32_t frame_max;
     bool has_topology_channel;
+    bool is_watching;  // That channel has the consumer of LINK_WATCH.
     bool is_blocked, is_flow_off;
     struct buf consumer_tag;
 

@@ -208,7 +208,7 @@ static void add_receiver_properties(struct amqp10_writer *w, const struct link_r
 
 static void send_attach(struct amqp10_end *a, const struct link_request *r, uint32_t handle)
 {
-    const bool is_receiver = r->action == LINK_CONSUME;
+    const bool is_receiver = r->action != LINK_ATTACH_TARGET;
     const bool is_settled = is_receiver ? r->is_no_ack : !a->end->config.confirms;
     char name[48];
     snprintf(name, sizeof(name), "%s-%016llx", is_receiver ? "receiver" : "sender",
@@ -229,6 +229,14 @@ static void send_attach(struct amqp10_end *a, const struct link_request *r, uint
     amqp10_frame_end(&w, span_of(NULL, 0));
 }
 
+static void send_detach(struct amqp10_end *a, uint32_t handle)
+{
+    struct amqp10_writer w = amqp10_frame_begin(&a->socket.conn.out, 0, AMQP10_DETACH);
+    amqp10_add_number(&w, AMQP10_UINT, handle);
+    amqp10_add_flag(&w, true);
+    amqp10_frame_end(&w, span_of(NULL, 0));
+}
+
 // A cancel only withdraws the credit, because a detach would release the unsettled deliveries.
 static void request(void *driver, const struct link_request *r)
 {
@@ -242,14 +250,16 @@ static void request(void *driver, const struct link_request *r)
         amqp10_end_send_flow(a, &a->receiver, true);
     } else if (r->action == LINK_CONSUME) {
         if (a->receiver.is_attached) {
-            struct amqp10_writer w = amqp10_frame_begin(&a->socket.conn.out, 0, AMQP10_DETACH);
-            amqp10_add_number(&w, AMQP10_UINT, a->receiver.handle);
-            amqp10_add_flag(&w, true);
-            amqp10_frame_end(&w, span_of(NULL, 0));
+            send_detach(a, a->receiver.handle);
             move_receiver(a, RECEIVER_DETACHING);
         } else {
             send_attach(a, r, a->receiver.handle);
         }
+    } else if (r->action == LINK_WATCH) {
+        assert(!a->sender.is_attached && !a->watcher.is_attached);
+        send_attach(a, r, a->watcher.handle);
+    } else if (r->action == LINK_UNWATCH) {
+        send_detach(a, a->watcher.handle);
     } else {
         assert(r->action == LINK_ATTACH_TARGET && a->sections.len == 0);
         buf_span_bytes(&a->sections, r->arguments);
@@ -269,10 +279,13 @@ static bool lacks_filter(const struct link_request *r, const struct amqp10_compo
 static void on_attach(struct amqp10_end *a, const struct amqp10_composite *m)
 {
     const bool is_sender = amqp10_uint(m, ATTACH_IS_RECEIVER);
-    struct amqp10_terminus *t = is_sender ? &a->sender : &a->receiver;
     const struct link_request *r = end_asked(a->end);
+    const bool is_watcher = !is_sender && r && r->action == LINK_WATCH;
+    struct amqp10_terminus *t = is_sender ? &a->sender : is_watcher ? &a->watcher : &a->receiver;
+    const bool is_expected =
+        is_watcher || (r && r->action == (is_sender ? LINK_ATTACH_TARGET : LINK_CONSUME));
     struct amqp10_composite terminus;
-    if (!r || r->action != (is_sender ? LINK_ATTACH_TARGET : LINK_CONSUME) || t->is_attached ||
+    if (!is_expected || t->is_attached ||
         amqp10_composite_read(m->encoded[is_sender ? ATTACH_TARGET : ATTACH_SOURCE], &terminus) != RC_OK) {
         end_fail(a->end, 0, "the other side sent an unexpected attach");
         return;
@@ -290,7 +303,7 @@ static void on_attach(struct amqp10_end *a, const struct amqp10_composite *m)
         end_answer(a->end, REPLY_PRECONDITION_FAILED, span_str("the source does not support x-stream-offset"),
                    NULL);
         return;
-    } else {
+    } else if (!is_watcher) {
         move_receiver(a, RECEIVER_RECEIVING);
         a->prefetch = r->prefetch > 0 ? r->prefetch : UINT16_MAX;
     }
@@ -329,6 +342,12 @@ static void on_ending(struct amqp10_end *a, const struct amqp10_composite *m)
         a->receiver.is_attached = false;
         move_receiver(a, RECEIVER_IDLE);
         send_attach(a, r, a->receiver.handle);
+        return;
+    }
+    if (is_detach && r && r->action == LINK_UNWATCH &&
+        amqp10_uint(m, DETACH_HANDLE) == a->watcher.peer_handle && !amqp10_has(m, DETACH_CAUSE)) {
+        a->watcher.is_attached = false;
+        end_answer(a->end, 0, span_str(""), NULL);
         return;
     }
     char text[sizeof(a->end->error.text)];

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The state of a remote AMQP 1.0 end (OASIS AMQP 1.0, parts 2 and 5). For the amqp10*.c files only.
 //
-// It has one session, with at most one receiving link and one sending link.
+// It has one session, with at most one receiving link, and one link that sends or watches a stream.
 #pragma once
 #include "node/link/end/socket.h"
 #include "proto/amqp10/frame.h"
@@ -47,6 +47,8 @@ struct amqp10_end {
     struct buf message;           // Unless it fits one frame.
     struct number_range settled;  // Not yet sent. `last` is 0 if there are none.
     enum link_settle settled_how;
+
+    struct amqp10_terminus watcher;  // Of LINK_WATCH. It gets no credit, and has the sender's handle.
 
     struct amqp10_terminus sender;
     uint64_t message_max;  // The peer's; 0: no limit.

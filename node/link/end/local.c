@@ -204,7 +204,7 @@ static void request(void *driver, const struct link_request *r)
     } else if (r->action == LINK_EXCHANGE_DELETE) {
         topology_exchange_delete(&l->call, &l->session, r->name, false, on_answered);
     } else {
-        assert(r->action != LINK_ATTACH_TARGET && r->action != LINK_PING);
+        assert(r->action < LINK_CONSUME);
         topology_bind(&l->call, &l->session,
                       (struct broker_bind){
                           .source = r->source,

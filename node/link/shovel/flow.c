@@ -115,6 +115,7 @@ static void retry(struct shovel *s)
     p->failed = emptied;
     p->is_retrying = true;
     shovel_move(s, SHOVEL_REWINDING);
+    shovel_identity_watch(s);
     shovel_replace_consumer(s);
 }
 

@@ -189,9 +189,25 @@ json_t *shovel_state_stream(json_t *state)
 
 // ---- the shovel's own consumer ----
 
+// A stream with an id needs no watch, unless the id has changed and a survey must decide.
+void shovel_identity_watch(struct shovel *s)
+{
+    struct shovel_identity *i = &s->identity;
+    const bool has_id = i->queue_id != 0 || (i->offered_id.text[0] != '\0' && !i->is_in_doubt);
+    if (!has_id && !i->is_watched) {
+        i->is_watched = true;
+        link_end_request(s->source, &(struct link_request){.action = LINK_WATCH, .name = buf_span(&s->queue)},
+                         NULL, NULL);
+    }
+}
+
 void shovel_identity_check_id(struct shovel *s, const struct link_answer *consuming)
 {
     struct shovel_identity *i = &s->identity;
+    if (i->is_watched) {
+        i->is_watched = false;
+        link_end_request(s->source, &(struct link_request){.action = LINK_UNWATCH}, NULL, NULL);
+    }
     i->offered_id = consuming->stream_id;
     const bool is_comparable = stream_ids_are_of_one_cluster(&i->remote_id, &i->offered_id);
     const bool is_other_local =
@@ -209,9 +225,7 @@ bool shovel_identity_note(struct shovel *s, const struct link_message *m, uint64
     struct shovel_identity *i = &s->identity;
     const bool has_arrived = i->expects_last && offset <= i->last.offset;
     i->expects_last = false;
-    // On one connection, the stream can have been replaced between the survey and this consumer.
-    const bool has_shrunk = s->survey.uses_source && offset < i->last.offset;
-    if (has_arrived && (has_shrunk || contradicts(sample_of(m, offset), i->last))) {
+    if (has_arrived && contradicts(sample_of(m, offset), i->last)) {
         shovel_identity_reject(s, REPLACED);
     } else if (has_arrived) {
         s->position.read = offset + 1;

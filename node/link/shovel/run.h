@@ -52,6 +52,7 @@ struct shovel_identity {
     struct shovel_second stored;
     bool is_in_doubt;   // The position is from an earlier attempt, and has no proof yet.
     bool is_replaced;   // The next attempt reads the stream from its start.
+    bool is_watched;    // By LINK_WATCH, while the shovel replaces its consumer.
     bool expects_last;  // The consumer begins at `last`, which has arrived already.
 };
 
@@ -209,6 +210,8 @@ bool shovel_find_offset(const struct link_message *m, uint64_t *offset);
 void shovel_identity_restore(struct shovel *s, const json_t *state);
 void shovel_identity_save(const struct shovel *s, json_t *state);
 void shovel_identity_check_id(struct shovel *s, const struct link_answer *consuming);
+// To be called before the consumer is cancelled. A deletion then fails the shovel until it has the next one.
+void shovel_identity_watch(struct shovel *s);
 void shovel_identity_check_oldest(struct shovel *s, const struct link_message *m, uint64_t offset);
 void shovel_identity_accept(struct shovel *s);  // The position belongs to the present consumer's stream.
 void shovel_identity_reject(struct shovel *s, const char *why);

@@ -12,7 +12,8 @@
 // removes the message.
 //
 // The questions are asked on a second connection, while the shovel's own consumer would be cancelled if the
-// stream were deleted. If that connection is refused, they take the place of that consumer for the time.
+// stream were deleted. If that connection is refused, they take the place of that consumer for the time, and
+// a watch (shovel_identity_watch) notices a deletion.
 #include "node/base/cluster_time.h"
 #include "node/base/minmax.h"
 #include "node/base/reply_code.h"
