@@ -628,3 +628,131 @@ def test_only_compatibility_3_hides_the_origin_of_messages(s, other, compatibili
     s.run("--from")
     publish(s, other, BARE[:1])
     s.run("--from", code=code)
+
+
+# ---- another client takes or returns messages between the readings, and their bodies are equal ----
+
+# The second reading stores it alone, because the next message has the other encoding.
+LEADING = properties(subject="first") + amqp10.section("data", b"first")
+LONG_TTL = {"x-message-ttl": 3_600_000}
+
+
+@pytest.fixture
+def move(s, capfd):
+    def run(interfere, *flags):
+        """Interferes while the first message is stored. Returns the exit code and the conversions named."""
+        code = s.interrupt(lambda data: b"load_messages" in data, lambda _: interfere(), "--from", *flags)
+        rows = json.loads(capfd.readouterr().out)
+        return code, sum(row["messages"] for row in rows if row["kind"] == "conversion")
+    return run
+
+
+def take_one(s, left):
+    with s.channel(s.other) as channel:
+        assert channel.basic_get("q", auto_ack=True)[0]
+    await_ready(s, left)
+
+
+@only_from_version_4
+@pytest.mark.parametrize("kind, flags, code",
+                         [("classic", (), 75), ("quorum", (), 75), ("classic", ("--accept-loss",), 0)])
+def test_a_held_message_that_replaces_another_is_named(s, other, move, kind, flags, code):
+    s.fill(other, "q", kind, [])
+    publish(s, other, [BARE[0], LEADING, task(0)])
+    with s.channel(other) as channel:
+        tag = channel.basic_get("q")[0].delivery_tag
+
+        def swap():
+            take_one(s, left=0)
+            channel.basic_nack(tag)
+            await_ready(s, 1)
+        assert move(swap, *flags) == (code, 1)
+
+
+@only_from_version_4
+@pytest.mark.parametrize("kind, arguments", [("classic", {}), ("quorum", {}), ("classic", LONG_TTL)])
+def test_a_message_that_moves_up_into_the_place_of_another_is_named(s, other, move, kind, arguments):
+    s.fill(other, "q", kind, [], arguments)
+    publish(s, other, [LEADING, task(0), BARE[0]])
+    assert move(lambda: take_one(s, left=1)) == (75, 1)
+
+
+@only_from_version_4
+@pytest.mark.parametrize("bodies", [b"abc", b"aaa"])
+def test_an_expiry_among_messages_that_cannot_be_confused_needs_no_flag(s, other, warren, move, bodies):
+    """The command cannot tell the message that the test takes from one that has expired."""
+    messages = [(task(number)[0], bytes([body])) for number, body in enumerate(bodies)]
+    s.fill(other, "q", "classic", [], LONG_TTL)
+    publish(s, other, [LEADING, *messages])
+    assert move(lambda: take_one(s, left=2)) == (0, 0)
+    check(s, warren, [LEADING, *messages[1:]])
+
+
+@only_from_version_4
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_new_message_in_the_place_of_another_moves_unconverted(s, other, warren, move, kind):
+    s.fill(other, "q", kind, [])
+    publish(s, other, [LEADING, task(0)])
+
+    def replace():
+        take_one(s, left=0)
+        publish(s, other, BARE[:1])
+    assert move(replace) == (0, 0)
+    check(s, warren, [LEADING, BARE[0]])
+
+
+@only_from_version_4
+def test_a_message_that_overtakes_another_by_being_returned_is_named(s, other, move):
+    s.fill(other, "q", "quorum", [])
+    publish(s, other, [LEADING, task(0)])
+
+    def overtake():
+        publish(s, other, BARE[:1])
+        with s.channel(other) as channel:
+            tags = [channel.basic_get("q")[0].delivery_tag for _ in range(2)]
+            for ready, tag in enumerate(reversed(tags), 1):
+                channel.basic_nack(tag)
+                await_ready(s, ready)
+    assert move(overtake) == (75, 1)
+
+
+@like_version_4_2
+def test_a_returned_message_that_may_get_the_properties_of_another_is_named(s, other, move):
+    """The first reading stores the message near its limit, and keeps the last one in AMQP 0-9-1."""
+    returned, expected = ((pika.BasicProperties(headers={"table": {"n": n}}), b"body") for n in range(2))
+    s.fill(other, "q", "quorum", [], limited(10))
+    publish(s, other, [returned, priced(), expected])
+    with s.channel(other) as channel:
+        tag = channel.basic_get("q")[0].delivery_tag
+        fail_the_first(s, 1, 9, ready=2)
+
+        def give_back():
+            channel.basic_nack(tag)
+            await_ready(s, 1)
+        assert move(give_back) == (75, 1)
+
+
+@only_from_version_4
+def test_a_copy_beside_a_client_that_holds_a_message_names_what_it_cannot_prove(s, other):
+    s.fill(other, "q", "classic", [])
+    publish(s, other, [BARE[0], task(0)])
+    with s.channel(other) as channel:
+        channel.basic_get("q")
+        assert s.run("--from", "--copy", code=75)["conversion", "q", "lost"]["messages"] == 1
+
+
+@only_from_version_4
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("returned", [0, 1300])
+def test_many_equal_bodies_need_no_flag_without_another_client(s, other, warren, kind, returned):
+    s.fill(other, "q", kind, [])
+    publish(s, other, BARE[:1])
+    with s.connect(other) as connection:
+        channel = connection.channel()
+        for number in range(2200):
+            channel.basic_publish("", "q", b"body", task(number)[0])
+        await_ready(s, 2201)
+        for _ in range(returned):
+            channel.basic_get("q")
+    await_ready(s, 2201)
+    assert s.run("--from")["messages", "q", "move"]["messages"] == 2201

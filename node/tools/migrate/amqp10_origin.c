@@ -155,6 +155,7 @@ struct origin_note origin_note_of(struct span delivered)
     const bool is_first = header[AMQP10_FIRST_ACQUIRER].number != 0;
     return (struct origin_note){.origin = origin_of(&s),
                                 .is_first = is_first,
+                                .has_ttl = is_set(&header[AMQP10_TTL]),
                                 .failures = is_first ? 0 : (int64_t)min_u64(failures, INT64_MAX),
                                 .data_crc = crc_of_data(&s),
                                 .body_crc = crc32c(0, s.body.ptr, s.body.len)};

@@ -16,6 +16,7 @@ enum origin {
 struct origin_note {
     enum origin origin;
     bool is_first;                // No consumer had it before.
+    bool has_ttl;                 // It has a time to live of its own.
     int64_t failures;             // Deliveries that count towards a limit before RabbitMQ 4.3.
     uint32_t data_crc, body_crc;  // The body in AMQP 0-9-1 is the joined data, or the encoded body sections.
 };

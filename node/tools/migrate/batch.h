@@ -27,6 +27,13 @@ struct batch {
     struct return_rules returns;
     uint64_t read_once;  // Messages that were too near their delivery limit to learn their own encoding.
     uint64_t exhausted;  // Messages that were read in their last delivery, and that Warren did not store.
+    uint64_t unproven;   // Messages that the second reading may have mistaken for others (interference.h).
+    bool may_expire;     // The queue has a time to live, or one of the messages that were read has.
+    // The last window, if the second reading took all of it and no message behind it was delivered before.
+    struct finished_window {
+        uint32_t matched;   // As in struct interference.
+        uint32_t last_crc;  // Of its last body.
+    } finished;
     // Nothing is acknowledged. If Warren fails, the source stays usable, and `failure` has the reason.
     bool leaves_messages;
     // Unless NULL, the same holds, and this array has a place for each tag that notes whether Warren stored

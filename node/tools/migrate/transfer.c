@@ -204,10 +204,8 @@ static void copy_unconverted(struct transfer *t, uint32_t ready)
         judge_late_conversion(t, origins->unkept, "a copy has no memory for so many");
     }
     copy_queue(&t->batch, &t->copy, ready);
-    if (origins->amqp10_count > 0 && !t->source.failure[0]) {
-        losses_record(t->batch.migration,
-                      (struct loss){"conversion", t->queue, origins->unknown, "unconverted message"},
-                      "they arrived between the two readings, and were copied as AMQP 0-9-1");
+    if (!t->source.failure[0]) {
+        copy_origins_judge(origins, &t->batch);
     }
     copy_origins_deinit(origins);
 }
@@ -312,6 +310,13 @@ static void count_in_warren(struct transfer *t, json_t *queue)
     json_decref(error);
 }
 
+static bool has_ttl_at_source(const struct migration *m, json_t *queue)
+{
+    json_t *policy = json_object_get(restore_get(m->plan.origin, queue), "effective_policy_definition");
+    return json_object_get(policy, "message-ttl") ||
+           json_object_get(json_object_get(queue, "arguments"), "x-message-ttl");
+}
+
 static void plan_encodings(struct transfer *t, uint32_t ready)
 {
     struct migration *m = t->batch.migration;
@@ -327,6 +332,7 @@ static void plan_encodings(struct transfer *t, uint32_t ready)
     if (!wire->failure[0]) {
         t->wire = wire;
         t->batch.returns = amqp10_return_rules(m, t->queue);
+        t->batch.may_expire = has_ttl_at_source(m, t->queue);
         t->order = t->batch.returns.limit >= 0 ? WINDOW_AMQP09_FIRST : WINDOW_AMQP10_FIRST;
         return;
     }
@@ -414,6 +420,11 @@ static void transfer_messages(struct transfer *t, json_t *queue, struct source_c
         t, t->batch.read_once,
         "they were too near their delivery limit to be read twice, and may have been converted between AMQP "
         "1.0 and AMQP 0-9-1, which loses properties such as subject, or headers that are tables");
+    name_conversions(
+        t, t->batch.unproven,
+        "the queue changed between its two readings, or another client held messages, so they may "
+        "have been converted or have the properties of another with the same body; stop its "
+        "clients first");
     if (t->survey.is_complete && t->batch.confirmed > 0) {
         name_conversions(t, min_u64(survey_arrivals(m, queue, &t->survey), t->batch.confirmed),
                          "they arrived after the queue was searched for messages of AMQP 1.0, and any such "

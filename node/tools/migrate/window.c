@@ -4,7 +4,8 @@
 // The second takes each run of messages in their own protocol, and asks for no more than the run has.
 //
 // Messages may expire, or go to other consumers, between the readings. So each is identified by its body, and
-// one that is not expected is given back for the next window.
+// one that is not expected is given back for the next window. Bodies may be equal, so what was stored is
+// named if there is a sign that the messages were not the same (interference.h).
 //
 // RabbitMQ cannot send a decimal header in AMQP 1.0. For a queue with one, the first reading is in AMQP 0-9-1
 // and keeps the messages. The second takes all others in AMQP 1.0, and stores the form that each came in.
@@ -20,6 +21,7 @@
 #include "node/tools/ctl/interrupt.h"
 #include "node/tools/migrate/amqp10_access.h"
 #include "node/tools/migrate/amqp10_origin.h"
+#include "node/tools/migrate/interference.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
@@ -46,6 +48,7 @@ struct held {
     uint64_t tag;           // The source's tag or delivery id.
     bool is_last_delivery;  // The source drops it if it is given back.
     bool may_be_converted;  // It was given to the batch in a form that may not be its own.
+    bool is_matched;        // Only the first reading tells that it is.
 };
 
 struct window {
@@ -58,7 +61,8 @@ struct window {
     bool has_run;                     // The second reading has begun.
     bool is_outdated;                 // A run has not brought what was expected.
     bool is_too_short;                // See WINDOW_TOO_SHORT.
-    uint32_t ready;                   // With WINDOW_AMQP09_FIRST: what the queue has if none has left it.
+    uint32_t ready;                   // What the queue has before the next run, if none has left it.
+    struct interference interference;
     struct buf kept, scratch;
     struct buf deliveries;  // Those of a run in AMQP 1.0, each behind its length.
 
@@ -81,6 +85,15 @@ static const struct seen *seen_at(const struct window *w, size_t number)
 
 // ---- the first reading ----
 
+static void add_seen(struct window *w, const struct seen *seen, size_t bytes, bool is_kept)
+{
+    buf_bytes(&w->seen, seen, sizeof(*seen));
+    w->read_count++;
+    w->read_bytes += bytes;
+    w->batch->may_expire |= seen->note.has_ttl;
+    interference_note(&w->interference, &seen->note, is_kept);
+}
+
 static void note_message(struct window *w, struct span message)
 {
     struct seen seen = {.note = origin_note_of(message)};
@@ -92,9 +105,7 @@ static void note_message(struct window *w, struct span message)
         buf_span_bytes(&w->kept, message);
     }
     seen.is_taken_in_amqp10 = seen.note.origin == ORIGIN_AMQP10;
-    buf_bytes(&w->seen, &seen, sizeof(seen));
-    w->read_count++;
-    w->read_bytes += message.len;
+    add_seen(w, &seen, message.len, seen.len > 0);
 }
 
 static int64_t failures_of(const struct source_message *message)
@@ -112,7 +123,10 @@ static int64_t failures_of(const struct source_message *message)
 static void note_amqp09_message(struct window *w, struct source_message *message)
 {
     const uint32_t crc = crc32c(0, message->record.body.ptr, message->record.body.len);
+    struct content_properties p;
+    const bool is_read = content_properties_read(message->record.properties, &p) == RC_OK;
     struct seen seen = {.note = {.is_first = !message->is_redelivered,
+                                 .has_ttl = is_read && (p.flags & PROPERTY_EXPIRATION),
                                  .failures = failures_of(message),
                                  .data_crc = crc,
                                  .body_crc = crc},
@@ -121,9 +135,35 @@ static void note_amqp09_message(struct window *w, struct source_message *message
                         .at = w->kept.len};
     load_record_put(&w->kept, &message->record);
     seen.len = w->kept.len - seen.at;
-    buf_bytes(&w->seen, &seen, sizeof(seen));
-    w->read_count++;
-    w->read_bytes += seen.len;
+    add_seen(w, &seen, seen.len, true);
+}
+
+// A message of the last window is still here if another with its body was taken in its place. The last of
+// that window is then among the redelivered messages at the head.
+static void check_last_window(struct window *w)
+{
+    struct batch *b = w->batch;
+    for (size_t i = 0; i < seen_count(w) && !seen_at(w, i)->note.is_first; i++) {
+        if (seen_at(w, i)->note.data_crc == b->finished.last_crc) {
+            b->unproven += b->finished.matched;
+            break;
+        }
+    }
+    b->finished.matched = 0;
+}
+
+// It is called while so many consumers hold all messages of the first reading.
+static void end_first_reading(struct window *w, uint32_t consumers)
+{
+    const uint32_t count = (uint32_t)seen_count(w);
+    if (count == 0 || w->wire->failure[0]) {
+        return;
+    }
+    check_last_window(w);
+    const uint32_t behind =
+        interference_count_ready(&w->interference, w->batch, (struct own_share){count, consumers});
+    w->interference.has_returned_behind = behind > 0 && !seen_at(w, count - 1)->note.is_first;
+    w->ready = behind + count;
 }
 
 // A quorum queue puts released messages behind those that were returned earlier. So that the order stays, a
@@ -170,6 +210,7 @@ static void read_first_in_amqp10(struct window *w, uint32_t wanted)
             note_message(w, message);
         }
     }
+    end_first_reading(w, 1);
     release_last(w, last_id, (uint32_t)seen_count(w));
 }
 
@@ -242,6 +283,7 @@ static uint32_t store_run(struct window *w)
     for (uint32_t i = 0; i < w->held_count; i++) {
         stored += stored == i && w->is_stored[i];
         w->batch->read_once += w->is_stored[i] && w->held[i].may_be_converted;
+        w->interference.matched += w->is_stored[i] && w->held[i].is_matched;
         w->batch->exhausted += !w->is_stored[i] && w->held[i].is_last_delivery;
     }
     return stored;
@@ -270,6 +312,7 @@ static void take_those_near_limit(struct window *w)
             }
         }
     }
+    w->ready -= (uint32_t)(seen_count(w) - left);
     w->seen.len = left * sizeof(struct seen);
 }
 
@@ -278,7 +321,7 @@ static void read_first_in_amqp09(struct window *w, uint32_t wanted)
     struct source *s = w->batch->source;
     const uint64_t start_bytes = w->read_bytes;
     const bool has_limit = w->batch->returns.limit >= 0;
-    uint32_t unread = 0;
+    uint32_t unread = 0, consumers = 0;
     for (size_t expected = 0; seen_count(w) == expected;) {
         uint32_t count = count_to_request(w, wanted, w->read_bytes - start_bytes);
         // A closing channel keeps the order only within each consumer.
@@ -292,16 +335,19 @@ static void read_first_in_amqp09(struct window *w, uint32_t wanted)
             break;
         }
         expected += count;
+        const size_t before = seen_count(w);
         receive_amqp09(w, count, note_amqp09_message);
+        consumers += seen_count(w) > before;
         source_stop_consuming(s);
     }
     const bool ends_among_returned =
         unread > 0 && seen_count(w) > 0 && !seen_at(w, seen_count(w) - 1)->note.is_first;
+    end_first_reading(w, consumers);
     take_those_near_limit(w);
     w->is_too_short = has_limit && ends_among_returned && seen_count(w) > 0;
-    w->ready = source_count(s).ready + (uint32_t)seen_count(w);
+    const uint32_t ready = source_count(s).ready + (uint32_t)seen_count(w);
     requeue_all(w);
-    source_await_ready(s, w->ready);  // If some have expired, the first run finds that out.
+    source_await_ready(s, ready);  // If some have expired, the first run finds that out.
 }
 
 static void read_first(struct window *w, uint32_t wanted)
@@ -314,22 +360,38 @@ static void read_first(struct window *w, uint32_t wanted)
 // ---- the second reading ----
 
 // Passes the next message with this body, and those before it. Returns NULL, and ends the window, if there is
-// none or if it belongs in the other protocol.
-static const struct seen *recognise(struct window *w, uint32_t crc, uint32_t other_crc, bool is_in_amqp10)
+// none, if it belongs in the other protocol, or if no reading has had the delivered message before.
+static const struct seen *recognise(struct window *w, const struct origin_note *now, bool is_in_amqp10)
 {
+    w->is_outdated |= now->is_first;
     for (; !w->is_outdated && w->next < seen_count(w); w->next++) {
         const struct seen *seen = seen_at(w, w->next);
-        if (crc != seen->note.data_crc && other_crc != seen->note.body_crc) {
+        if (now->data_crc != seen->note.data_crc && now->body_crc != seen->note.body_crc) {
+            w->interference.has_shift = true;
             continue;
         }
         if (seen->is_taken_in_amqp10 == is_in_amqp10) {
             w->next++;
             return seen;
         }
-        break;
+        w->is_outdated = true;
+        return NULL;
     }
+    w->interference.has_stranger |= !w->is_outdated;
     w->is_outdated = true;
     return NULL;
+}
+
+// It is called while the run's messages are held. Returns false if others have left the queue meanwhile.
+static bool count_after_run(struct window *w, uint32_t received)
+{
+    const bool is_whole = source_count(w->batch->source).ready + received >= w->ready;
+    w->ready -= min_u32(received, w->ready);
+    if (!is_whole && !w->batch->source->failure[0]) {
+        w->interference.has_shift = true;
+        w->interference.has_stranger |= !w->batch->may_expire;  // Then a client has taken them.
+    }
+    return is_whole;
 }
 
 static void add_as_amqp10(struct window *w, struct span delivered, uint64_t position)
@@ -350,7 +412,7 @@ static void add_in_own_form(struct window *w, const struct seen *seen, enum orig
         message.tag = position;
         batch_add_from_queue(w->batch, &message);
     } else {
-        w->is_outdated = true;
+        w->is_outdated = w->interference.has_stranger = true;
     }
 }
 
@@ -362,7 +424,8 @@ static void add_delivery(struct window *w, struct span delivered, uint64_t id)
     w->is_outdated |= w->order == WINDOW_AMQP10_FIRST && now.origin == ORIGIN_AMQP09;
     // So may one that has failed more often than the first reading accounts for.
     w->is_outdated |= w->held[position].is_last_delivery;
-    const struct seen *seen = recognise(w, now.data_crc, now.body_crc, true);
+    const struct seen *seen = recognise(w, &now, true);
+    w->held[position].is_matched = seen && now.origin != ORIGIN_AMQP10;
     if (w->held[position].is_last_delivery) {
         w->held[position].may_be_converted = now.origin != ORIGIN_AMQP10;
         add_as_amqp10(w, delivered, position);
@@ -385,9 +448,9 @@ static void take_in_amqp10(struct window *w, uint32_t count)
     }
     // Once the connection has failed, the source delivers them again, so storing them would duplicate them.
     w->is_outdated |= wire->failure[0] != '\0';
-    if (w->order == WINDOW_AMQP09_FIRST && !w->is_outdated) {
+    if (!w->is_outdated && !count_after_run(w, received)) {
         // Otherwise the kept form of a message that has left could replace the next one with the same body.
-        w->is_outdated = source_count(w->batch->source).ready + received + w->next < w->ready;
+        w->is_outdated = w->order == WINDOW_AMQP09_FIRST;
     }
     struct reader deliveries = reader_of(buf_span(&w->deliveries));
     for (uint32_t i = 0; i < received; i++) {
@@ -413,7 +476,9 @@ static void add_received(struct window *w, struct source_message *message)
     struct held *held = &w->held[message->tag];
     w->is_outdated |= held->is_last_delivery;
     w->is_outdated |= w->order == WINDOW_AMQP09_FIRST && !origin_has_decimal(record->properties);
-    const struct seen *seen = recognise(w, crc, crc, false);
+    const struct origin_note now = {.is_first = !message->is_redelivered, .data_crc = crc, .body_crc = crc};
+    const struct seen *seen = recognise(w, &now, false);
+    held->is_matched = seen && !origin_has_decimal(record->properties);
     if (held->is_last_delivery) {
         held->may_be_converted = !origin_has_decimal(record->properties);
         batch_add_from_queue(w->batch, message);
@@ -430,6 +495,7 @@ static void take_in_amqp09(struct window *w, uint32_t count)
     receive_amqp09(w, count, add_received);
     const uint32_t stored = store_run(w);
     source_stop_consuming(s);
+    count_after_run(w, w->held_count);
     if (stored > 0) {
         source_ack(s, w->held[stored - 1].tag, true);
     }
@@ -488,6 +554,16 @@ static void restore_order(struct window *w)
     release_last(w, last_id, received);
 }
 
+static void judge_window(struct window *w)
+{
+    struct interference *i = &w->interference;
+    i->has_shift |= w->is_outdated && !w->wire->failure[0] && !w->batch->source->failure[0];
+    interference_judge(i, w->batch);
+    if (seen_count(w) > 0 && w->next == seen_count(w) && !w->is_outdated && !i->has_returned_behind) {
+        w->batch->finished = (struct finished_window){i->matched, seen_at(w, w->next - 1)->note.data_crc};
+    }
+}
+
 static bool goes_on(const struct window *w, uint64_t end)
 {
     const struct batch *b = w->batch;
@@ -507,10 +583,13 @@ enum window_end window_move(struct batch *b, struct amqp10_wire *wire, uint32_t 
     const uint64_t end = b->confirmed + count;
     for (uint64_t before = UINT64_MAX; b->confirmed != before && goes_on(w, end);) {
         before = b->confirmed;
+        interference_init(&w->interference);
         read_first(w, (uint32_t)min_u64(end - b->confirmed, WINDOW_MESSAGES));
         while (w->next < seen_count(w) && !w->is_outdated && goes_on(w, end)) {
             take_run(w, end - b->confirmed);
         }
+        judge_window(w);
+        interference_deinit(&w->interference);
     }
     b->is_stored = NULL;
     const bool is_unconvertible = wire->has_broker_crashed && !b->failure[0];
