@@ -508,3 +508,14 @@ def test_counting_many_retry_queues_does_not_stall_a_worker(tmp_path):
         with no_stall(cluster):
             done = cluster.ctl("n1", *COPYING["move"], check=False)
         assert done.returncode == 75 and "stopped after 4 messages" in done.stderr
+
+
+def test_what_a_polling_client_holds_of_a_retry_queue_counts_too(tenant):
+    """It may come back and expire."""
+    words = source(tenant, "move", 9)
+    fill(tenant, "work", max_length=10)
+    fill(tenant, "to", message_ttl=HOUR_MS, **TO_WORK)
+    channel = fill(tenant, "other", named("o", 6), message_ttl=HOUR_MS, **TO_WORK)
+    for _ in range(4):
+        channel.basic_get("other")
+    check_that_only_some_fit(tenant, words, 4, 9)

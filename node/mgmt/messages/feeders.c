@@ -132,8 +132,8 @@ static void on_counts(void *ctx, enum rc rc, const struct queue_info *info)
     if (rc == RC_OK) {
         room_measure(&feeder->room, info);
         feeder->is_to_expire = room_lets_expire(&feeder->room, info->lacks_deadlines ? -1 : INT64_MAX);
-        feeder->count = info->ready + info->delayed + info->dead_letters;
-        feeder->bytes = info->ready_bytes;
+        feeder->count = info->ready + info->unacked + info->delayed + info->dead_letters;
+        feeder->bytes = info->ready_bytes + info->unacked_bytes;
     }
     if (--f->waiting == 0 && f->state == FEEDERS_WAITING) {
         start_search(f);
