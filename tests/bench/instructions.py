@@ -1,46 +1,182 @@
 #!/usr/bin/python3
-"""Counts the instructions that one node runs for a confirmed and acknowledged message, with callgrind.
+"""Counts what a node does for a confirmed and acknowledged message, with callgrind.
 
-    tests/bench/instructions.py BUILD...
-
-Each BUILD is a folder with a server, and gets its profiles. The first one's warren-perf makes the load.
+Each BUILD is a folder with a server. The first one's warren-perf makes the load. The profiles are kept as
+callgrind.LOAD in each BUILD, or in numbered folders of --profiles.
 """
+import argparse
 import re
+import statistics
 import subprocess
 import sys
+from collections import Counter
+from dataclasses import dataclass
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+from scratch import compiled  # noqa: E402
 from warren import Cluster  # noqa: E402
 
-MESSAGES = 50_000
-LOADS = {"quorum": ["-qq"], "classic": ["-f", "persistent"], "stream": ["-sq", "--offset", "first"]}
+BUSY = "-s 1000 -c 1000 -q 1000"
+ALONE = "-s 1000 -c 1 -q 1000"
+CLASSIC = "-f persistent"
+STREAM = "-sq --offset first"
+PATTERN_SECONDS = 3
+COLUMNS = ("instructions", "system calls", "wake-ups", "clock reads", "allocations", "bytes copied")
+# The functions whose calls are counted in a column.
+CALLS = {"wake-ups": ("epoll_wait", "epoll_pwait", "sem_wait", "sem_clockwait"),
+         "clock reads": ("clock_gettime",),
+         "allocations": ("malloc", "calloc", "realloc", "posix_memalign", "aligned_alloc")}
+# Valgrind would count each byte of `rep movsb` and `rep stosb` as an instruction.
+TUNABLES = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ("movsb", "stosb"))
 
 
-def quietly(*command: object) -> None:
-    subprocess.run([str(word) for word in command], check=True, capture_output=True)
+@dataclass(frozen=True)
+class Load:
+    flags: str  # For warren-perf, or for patterns.c if `messages` is 0.
+    messages: int
+    nodes: int = 1
+    scheme: str = "amqp"
+    is_default: bool = True
 
 
-def count(build: Path, perf: Path) -> dict[str, float]:
-    cluster = Cluster(1, "warren.workers = 1\n", {"WARREN_BUILD": str(build)})
-    output = Path(cluster.sandbox.directory, "callgrind")
-    wrap = f"prlimit --as={16 << 30} valgrind"  # The limit makes the map of LMDB small enough for valgrind.
-    cluster.env["WARREN_WRAP"] = f"{wrap} --tool=callgrind --callgrind-out-file={output}"
-    counts = {}
-    with cluster:
-        for number, (name, flags) in enumerate(LOADS.items(), 1):
-            quietly("vgdb", f"--pid={cluster.pid('n1')}", "zero")
-            quietly(perf, "--uri", f"amqp://127.0.0.1:{cluster.port('n1')}", *flags, "-s", 1000, "-c", 1000,
-                    "-q", 1000, "-C", MESSAGES, "-D", MESSAGES)
-            quietly("vgdb", f"--pid={cluster.pid('n1')}", "dump")
-            profile = Path(f"{output}.{number}").read_text()
-            (build / f"callgrind.{name}").write_text(profile)
-            counts[name] = int(re.findall(r"^totals: (\d+)", profile, re.M)[0]) / MESSAGES
-    return counts
+LOADS = {
+    "quorum": Load(f"-qq {BUSY}", 30_000),
+    "classic": Load(f"{CLASSIC} {BUSY}", 30_000),
+    "stream": Load(f"{STREAM} {BUSY}", 30_000),
+    "quorum-alone": Load(f"-qq {ALONE}", 1500),
+    "classic-alone": Load(f"{CLASSIC} {ALONE}", 1500),
+    "stream-alone": Load(f"{STREAM} {ALONE}", 1500),
+    "stream-protocol": Load("-s 1000 --offset first", 100_000, scheme="rabbitmq-stream", is_default=False),
+    "quorum-64kB": Load("-qq -s 65536 -c 100 -q 100", 1500, is_default=False),
+    "declare-publish": Load("declare-publish quorum", 0, is_default=False),
+    "amqp10": Load(f"-qq {BUSY}", 30_000, scheme="amqp10", is_default=False),
+    "three-quorum": Load(f"-qq {BUSY}", 30_000, nodes=3),
+    "three-quorum-alone": Load(f"-qq {ALONE}", 1000, nodes=3),
+    "three-stream-protocol": Load("-s 1000 --offset first", 100_000, 3, "rabbitmq-stream", is_default=False),
+    "three-quorum-64kB": Load("-qq -s 65536 -c 100 -q 100", 1500, nodes=3, is_default=False),
+}
+
+
+def output_of(*command: object) -> str:
+    return subprocess.run([str(word) for word in command], check=True, capture_output=True, text=True).stdout
+
+
+def read_profile(profile: str) -> Counter[str]:
+    """The totals of a profile with uncompressed names, without the work of count_copies.c."""
+    totals: Counter[str] = Counter()
+    library = function = callee = ""
+    is_call = False
+    for line in profile.splitlines():
+        key, _, value = line.partition("=")
+        if key == "ob":
+            library = value
+        elif key == "fn":
+            function = re.split("[@']", value)[0]
+        elif key == "cfn":
+            callee = re.split("[@']", value)[0]
+        elif key == "calls":
+            is_call = True
+            for column, functions in CALLS.items():
+                if callee in functions and function not in functions:
+                    totals[column] += int(value.split()[0])
+        elif line and line[0] in "0123456789+-*":
+            _, instructions, system_calls, *_ = *line.split(), "0", "0"
+            if not is_call and "count_copies" not in library:
+                totals["instructions"] += int(instructions)
+                # Only under valgrind does reading the clock enter the kernel.
+                totals["system calls"] += 0 if function in CALLS["clock reads"] else int(system_calls)
+            is_call = False
+    return totals
+
+
+class Node:
+    """A node that runs under callgrind."""
+
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        self.pid = cluster.pid(name)
+        self.folder = Path(cluster.sandbox.directory)
+        self.copied_before = 0
+
+    def copied(self) -> int:
+        return int.from_bytes((self.folder / f"copied.{self.pid}").read_bytes(), sys.byteorder)
+
+    def begin(self) -> None:
+        output_of("vgdb", f"--pid={self.pid}", "zero")
+        self.copied_before = self.copied()
+
+    def end(self, keep_as: Path) -> Counter[str]:
+        output_of("vgdb", f"--pid={self.pid}", "dump")
+        copied = self.copied() - self.copied_before
+        dump, = self.folder.glob(f"callgrind.{self.pid}.*")
+        profile = dump.read_text()
+        dump.unlink()
+        keep_as.write_text(profile)
+        return read_profile(profile) + Counter({"bytes copied": copied})
+
+
+def counted_cluster(build: Path, nodes: int, workers: int) -> Cluster:
+    cluster = Cluster(nodes, f"warren.workers = {workers}\n", {"WARREN_BUILD": str(build)})
+    folder = cluster.sandbox.directory
+    library = compiled("count_copies", "-shared", "-fPIC", "-fno-builtin", "-Wl,-Bsymbolic", "-ldl")
+    cluster.env["WARREN_WRAP"] = (
+        f"prlimit --as={16 << 30} "  # The limit makes the map of LMDB small enough for valgrind.
+        f"env LD_PRELOAD={library} COPIES_DIR={folder} GLIBC_TUNABLES={TUNABLES} "
+        "valgrind --tool=callgrind --collect-systime=yes --compress-strings=no "
+        f"--callgrind-out-file={folder}/callgrind.%p")
+    return cluster
+
+
+def run_load(cluster: Cluster, load: Load, perf: Path) -> float:
+    """Returns the number of messages."""
+    uri = f"{load.scheme}://127.0.0.1:{cluster.port('n1', 'stream' if 'stream' in load.scheme else 'amqp')}"
+    if load.messages == 0:
+        rate = output_of(compiled("patterns", "-lrabbitmq"), uri, *load.flags.split(), PATTERN_SECONDS)
+        return float(rate) * PATTERN_SECONDS
+    output_of(perf, "--uri", uri, *load.flags.split(), "-C", load.messages, "-D", load.messages)
+    return load.messages
+
+
+def measure(cluster: Cluster, name: str, perf: Path, profiles: Path, runs: int) -> None:
+    """Prints the medians of a load, on the clients' node and on a follower."""
+    nodes = {name: Node(cluster, "n1")}
+    if cluster.nodes > 1:
+        nodes[f"{name}-follower"] = Node(cluster, "n2")
+    results: dict[str, list[dict[str, float]]] = {row: [] for row in nodes}
+    for _ in range(runs):
+        for node in nodes.values():
+            node.begin()
+        messages = run_load(cluster, LOADS[name], perf)
+        for row, node in nodes.items():
+            totals = node.end(profiles / f"callgrind.{row}")
+            results[row].append({column: totals[column] / messages for column in COLUMNS})
+    for row, found in results.items():
+        medians = [statistics.median(run[column] for run in found) for column in COLUMNS]
+        cells = "".join(f"{each:14,.{0 if each >= 100 else 3}f}" for each in medians)
+        counts = [run["instructions"] for run in found]
+        spread = f"  ({min(counts):,.0f} to {max(counts):,.0f})" if runs > 1 else ""
+        print(f"{row:32}{cells}{spread}", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("builds", metavar="BUILD", nargs="+", type=lambda word: Path(word).absolute())
+    parser.add_argument("--loads", metavar="LOAD", nargs="+", choices=LOADS, help=", ".join(LOADS),
+                        default=[name for name, load in LOADS.items() if load.is_default])
+    parser.add_argument("--runs", type=int, default=1, help="with several, print the medians and the spread")
+    parser.add_argument("--workers", type=int, default=1)
+    parser.add_argument("--profiles", metavar="DIR", type=Path, help="keep the profiles out of the builds")
+    args = parser.parse_args()
+    for number, build in enumerate(args.builds, 1):
+        profiles = args.profiles / str(number) if args.profiles else build
+        profiles.mkdir(parents=True, exist_ok=True)
+        print(f"{build}\n{'':32}{''.join(f'{column:>14}' for column in COLUMNS)}", flush=True)
+        for nodes in sorted({LOADS[name].nodes for name in args.loads}):
+            with counted_cluster(build, nodes, args.workers) as cluster:
+                for name in args.loads:
+                    if LOADS[name].nodes == nodes:
+                        measure(cluster, name, args.builds[0] / "warren-perf", profiles, args.runs)
 
 
 if __name__ == "__main__":
-    builds = [Path(word).absolute() for word in sys.argv[1:]] or sys.exit(__doc__)
-    for folder in builds:
-        found = count(folder, builds[0] / "warren-perf")
-        print(f"{folder}:", ", ".join(f"{name} {each:,.0f}" for name, each in found.items()), flush=True)
+    main()
