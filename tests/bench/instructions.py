@@ -81,12 +81,14 @@ def read_profile(profile: str) -> Counter[str]:
                 if callee in functions and function not in functions:
                     totals[column] += int(value.split()[0])
         elif line and line[0] in "0123456789+-*":
-            _, instructions, system_calls, *_ = *line.split(), "0", "0"
+            _, instructions, *_ = *line.split(), "0"
             if not is_call and "count_copies" not in library:
                 totals["instructions"] += int(instructions)
-                # Only under valgrind does reading the clock enter the kernel.
-                totals["system calls"] += 0 if function in CALLS["clock reads"] else int(system_calls)
             is_call = False
+    # Callgrind counts some system calls twice in the functions' own lines, but not in its summary.
+    # Only under valgrind does reading the clock enter the kernel.
+    system_calls = int(re.findall(r"^summary: \d+ (\d+)", profile, re.M)[0])
+    totals["system calls"] = system_calls - totals["clock reads"]
     return totals
 
 
@@ -120,7 +122,9 @@ def counted_cluster(build: Path, nodes: int, workers: int) -> Cluster:
     folder = cluster.sandbox.directory
     library = compiled("count_copies", "-shared", "-fPIC", "-fno-builtin", "-Wl,-Bsymbolic", "-ldl")
     cluster.env["WARREN_WRAP"] = (
-        f"prlimit --as={16 << 30} "  # The limit makes the map of LMDB small enough for valgrind.
+        # The first limit makes the map of LMDB small enough for valgrind. Valgrind also takes the highest
+        # descriptors, and the node's monitor would probe every one below them.
+        f"prlimit --as={16 << 30} --nofile=1024 "
         f"env LD_PRELOAD={library} COPIES_DIR={folder} GLIBC_TUNABLES={TUNABLES} "
         "valgrind --tool=callgrind --collect-systime=yes --compress-strings=no "
         f"--callgrind-out-file={folder}/callgrind.%p")
