@@ -17,6 +17,10 @@ static size_t skip_ascii_words(struct span text)
 bool utf8_is_valid(struct span text)
 {
     size_t i = skip_ascii_words(text);
+    // A last word that overlaps those before it covers the rest.
+    if (i > 0 && text.len - i < 8 && skip_ascii_words(span_of(text.ptr + text.len - 8, 8)) == 8) {
+        return true;
+    }
     while (i < text.len) {
         uint8_t c = text.ptr[i];
         if (c < 0x80) {

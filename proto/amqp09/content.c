@@ -3,7 +3,7 @@
 // bytes it came in with. Only a message that came back before gets its header table rewritten, sorted by key
 // as RabbitMQ does it.
 #include "proto/amqp09/content.h"
-#include "proto/amqp09/frame.h"
+#include "proto/amqp09/frame_writer.h"
 #include "proto/amqp09/table.h"
 
 enum rc content_header_read(struct span payload, struct content_header *out)
@@ -229,6 +229,9 @@ void content_put_with_headers(struct buf *b, struct span raw, struct span header
 
 bool content_headers_are_sorted(struct span headers)
 {
+    if (headers.len == 0) {
+        return true;
+    }
     struct table_reader t = table_reader_of(headers);
     struct table_value v;
     struct span key, before = {0};
@@ -256,28 +259,34 @@ size_t content_frames_size(size_t properties_len, size_t body_len, uint32_t fram
            frames * AMQP_FRAME_EMPTY_BYTES;
 }
 
+static inline void write_header(struct writer *w, uint16_t channel, struct span properties, uint64_t body_len)
+{
+    uint8_t *const payload = amqp_frame_write_head(w, AMQP_FRAME_HEADER, channel);
+    writer_u16be(w, CONTENT_CLASS_BASIC);
+    writer_u16be(w, 0);
+    writer_u64be(w, body_len);
+    writer_bytes(w, properties.ptr, properties.len);
+    amqp_frame_write_end(w, payload);
+}
+
 void content_header_put(struct buf *b, uint16_t channel, struct span properties, uint64_t body_len)
 {
-    size_t at = amqp_frame_begin(b, AMQP_FRAME_HEADER, channel);
-    buf_u16be(b, CONTENT_CLASS_BASIC);
-    buf_u16be(b, 0);
-    buf_u64be(b, body_len);
-    buf_span_bytes(b, properties);
-    amqp_frame_end(b, at);
+    struct writer w = writer_open(b, content_frames_size(properties.len, 0, 0));
+    write_header(&w, channel, properties, body_len);
+    writer_close(&w, b);
 }
 
 void content_frames_put(struct buf *b, uint16_t channel, uint32_t frame_max, struct span properties,
                         struct span body)
 {
-    buf_reserve(b, content_frames_size(properties.len, body.len, frame_max));
-    content_header_put(b, channel, properties, body.len);
-
-    struct reader r = reader_of(body);
-    size_t body_max = content_body_max(frame_max), at;
-    while (reader_left(&r) > 0) {
-        size_t n = reader_left(&r) < body_max ? reader_left(&r) : body_max;
-        at = amqp_frame_begin(b, AMQP_FRAME_BODY, channel);
-        buf_span_bytes(b, reader_span(&r, n));
-        amqp_frame_end(b, at);
+    assert(body.len <= UINT32_MAX);
+    struct writer w = writer_open(b, content_frames_size(properties.len, body.len, frame_max));
+    write_header(&w, channel, properties, body.len);
+    const size_t body_max = content_body_max(frame_max);
+    for (size_t at = 0; at < body.len; at += body_max) {
+        uint8_t *const payload = amqp_frame_write_head(&w, AMQP_FRAME_BODY, channel);
+        writer_bytes(&w, body.ptr + at, body.len - at < body_max ? body.len - at : body_max);
+        amqp_frame_write_end(&w, payload);
     }
+    writer_close(&w, b);
 }

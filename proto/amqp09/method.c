@@ -5,7 +5,7 @@
 // is closed by the next field of another kind, so that consecutive bits share octets, lowest first.
 #include "proto/amqp09/method.h"
 #include "node/base/utf8.h"
-#include "proto/amqp09/frame.h"
+#include "proto/amqp09/frame_writer.h"
 #include "proto/amqp09/table.h"
 
 // ---- reading ------------------------------------------------------------------------------------
@@ -17,7 +17,7 @@ struct field_reader {
     bool is_bad_utf8;
 };
 
-static bool read_bit(struct field_reader *f)
+static inline bool read_bit(struct field_reader *f)
 {
     if (f->bits_left == 0) {
         f->octet = reader_u8(&f->r);
@@ -29,16 +29,16 @@ static bool read_bit(struct field_reader *f)
     return bit;
 }
 
-static struct span read_short(struct field_reader *f)
+static inline struct span read_short(struct field_reader *f)
 {
     struct span s = reader_str8(&f->r);
-    if (!utf8_is_valid(s)) {
+    if (s.len > 0 && !utf8_is_valid(s)) {
         f->is_bad_utf8 = true;
     }
     return s;
 }
 
-static struct span read_table(struct field_reader *f)
+static inline struct span read_table(struct field_reader *f)
 {
     struct span s = reader_str32be(&f->r);
     if (table_check(s) != RC_OK) {
@@ -93,58 +93,72 @@ enum rc amqp_method_read(struct span payload, struct amqp_method *out)
 // ---- writing ------------------------------------------------------------------------------------
 
 struct field_writer {
-    struct buf *b;
+    struct writer w;
     uint8_t bits_used;  // Of the last octet written; 0: none is open.
 };
 
-static void write_bit(struct field_writer *f, bool bit)
+static inline void write_bit(struct field_writer *f, bool bit)
 {
     if (f->bits_used == 0 || f->bits_used == 8) {
-        buf_u8(f->b, 0);
+        writer_u8(&f->w, 0);
         f->bits_used = 0;
     }
-    f->b->ptr[f->b->len - 1] |= (uint8_t)((unsigned)bit << f->bits_used);
+    f->w.at[-1] |= (uint8_t)((unsigned)bit << f->bits_used);
     f->bits_used++;
 }
 
-#define WRITE_U8(f, v) ((f)->bits_used = 0, buf_u8((f)->b, v))
-#define WRITE_U16(f, v) ((f)->bits_used = 0, buf_u16be((f)->b, v))
-#define WRITE_U32(f, v) ((f)->bits_used = 0, buf_u32be((f)->b, v))
-#define WRITE_U64(f, v) ((f)->bits_used = 0, buf_u64be((f)->b, v))
-#define WRITE_SHORT(f, v) ((f)->bits_used = 0, buf_str8((f)->b, v))
-#define WRITE_LONG(f, v) ((f)->bits_used = 0, buf_str32be((f)->b, v))
-#define WRITE_TABLE(f, v) ((f)->bits_used = 0, buf_str32be((f)->b, v))
+#define WRITE_U8(f, v) ((f)->bits_used = 0, writer_u8(&(f)->w, v))
+#define WRITE_U16(f, v) ((f)->bits_used = 0, writer_u16be(&(f)->w, v))
+#define WRITE_U32(f, v) ((f)->bits_used = 0, writer_u32be(&(f)->w, v))
+#define WRITE_U64(f, v) ((f)->bits_used = 0, writer_u64be(&(f)->w, v))
+#define WRITE_SHORT(f, v) ((f)->bits_used = 0, writer_str8(&(f)->w, v))
+#define WRITE_LONG(f, v) ((f)->bits_used = 0, writer_str32be(&(f)->w, v))
+#define WRITE_TABLE(f, v) ((f)->bits_used = 0, writer_str32be(&(f)->w, v))
 #define WRITE_BIT(f, v) write_bit(f, v)
 
-#define FIELD_WRITE(S, kind, field) WRITE_##kind(f, m->field);
+// The most bytes that a field takes.
+#define BYTES_U8(v) 1
+#define BYTES_U16(v) 2
+#define BYTES_U32(v) 4
+#define BYTES_U64(v) 8
+#define BYTES_SHORT(v) (1 + (v).len)
+#define BYTES_LONG(v) (4 + (v).len)
+#define BYTES_TABLE(v) (4 + (v).len)
+#define BYTES_BIT(v) 1
+
+#define FIELD_BYTES(S, kind, field) bytes += BYTES_##kind(m->field);
+#define FIELD_WRITE(S, kind, field) WRITE_##kind(&f, m->field);
 #define METHOD_WRITER(FIELDS, name, class_id, method_id, sender, content)                                    \
-    static void write_##name(struct field_writer *f, const struct amqp_##name *m)                            \
-    {                                                                                                        \
-        (void)m;                                                                                             \
-        buf_u32be(f->b, AMQP_##FIELDS##_ID);                                                                 \
-        AMQP_##FIELDS(FIELD_WRITE, _)                                                                        \
-    }                                                                                                        \
     void amqp_send_##name(struct buf *b, uint16_t channel, const struct amqp_##name *m)                      \
     {                                                                                                        \
-        size_t at = amqp_frame_begin(b, AMQP_FRAME_METHOD, channel);                                         \
-        write_##name(&(struct field_writer){.b = b}, m);                                                     \
-        amqp_frame_end(b, at);                                                                               \
+        (void)m;                                                                                             \
+        size_t bytes = AMQP_FRAME_EMPTY_BYTES + sizeof(uint32_t);                                            \
+        AMQP_##FIELDS(FIELD_BYTES, _)                                                                        \
+        struct field_writer f = {.w = writer_open(b, bytes)};                                                \
+        uint8_t *const payload = amqp_frame_write_head(&f.w, AMQP_FRAME_METHOD, channel);                    \
+        writer_u32be(&f.w, AMQP_##FIELDS##_ID);                                                              \
+        AMQP_##FIELDS(FIELD_WRITE, _)                                                                        \
+        amqp_frame_write_end(&f.w, payload);                                                                 \
+        writer_close(&f.w, b);                                                                               \
     }
 AMQP_METHODS(METHOD_WRITER)
 
 void amqp_method_put(struct buf *b, const struct amqp_method *m)
 {
-    struct field_writer f = {.b = b};
+    const size_t at = b->len;
     switch (m->id) {
 #define METHOD_CASE(FIELDS, name, class_id, method_id, sender, content)                                      \
     case AMQP_##FIELDS##_ID:                                                                                 \
-        write_##name(&f, &m->name);                                                                          \
+        amqp_send_##name(b, 0, &m->name);                                                                    \
         break;
         AMQP_METHODS(METHOD_CASE)
 #undef METHOD_CASE
     default:
         assert(!"a method of the list");
     }
+    // Only the frame's payload is wanted.
+    b->len -= AMQP_FRAME_EMPTY_BYTES;
+    memmove(b->ptr + at, b->ptr + at + AMQP_FRAME_HEAD_BYTES, b->len - at);
 }
 
 // ---- facts --------------------------------------------------------------------------------------

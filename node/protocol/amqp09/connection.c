@@ -217,16 +217,9 @@ static void method_on_zero(struct amqp09_client *c, const struct amqp_method *m)
     }
 }
 
-// Reads a method for whoever; false: the connection has failed (or did not care).
-bool amqp09_read_method(struct amqp09_client *c, struct span payload, struct amqp_method *m)
+__attribute__((noinline)) static void refuse_method(struct amqp09_client *c, enum rc rc, struct span payload,
+                                                    const struct amqp_method *m)
 {
-    enum rc rc = amqp_method_read(payload, m);
-    if (rc == RC_OK) {
-        return true;
-    }
-    if (c->state == AMQP09_CLOSING) {
-        return false;
-    }
     if (rc == RC_NOT_FOUND) {
         amqp09_fail(c, REPLY_COMMAND_INVALID, 0, "unknown method %u.%u", m->id >> 16, m->id & 0xFFFF);
     } else if (rc == RC_INVALID) {
@@ -243,7 +236,16 @@ bool amqp09_read_method(struct amqp09_client *c, struct span payload, struct amq
                         (const char *)octets.ptr);
         buf_deinit(&octets);
     }
-    return false;
+}
+
+// Reads a method for whoever; false: the connection has failed (or did not care).
+bool amqp09_read_method(struct amqp09_client *c, struct span payload, struct amqp_method *m)
+{
+    const enum rc rc = amqp_method_read(payload, m);
+    if (rc != RC_OK && c->state != AMQP09_CLOSING) {
+        refuse_method(c, rc, payload, m);
+    }
+    return rc == RC_OK;
 }
 
 // ---- frames -------------------------------------------------------------------------------------
