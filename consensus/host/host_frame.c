@@ -8,6 +8,7 @@
 // commit at once would get two for each entry, so the one that only confirms the commit waits for the next.
 #include "consensus/host/host_core.h"
 #include "node/base/units.h"
+#include "proto/log_envelope.h"
 #include <assert.h>
 
 enum {
@@ -15,6 +16,8 @@ enum {
     ACK_HOLD_MS = 20,  // Far less than a leader waits before it asks again.
     VOTES_FRAME_BYTES = 128 << 10,
 };
+
+static_assert(CONSENSUS_TERM_RUNS * 2 <= (int)LOG_ENVELOPE_RUNS_MAX, "every header can be packed");
 
 // ---- packing -------------------------------------------------------------------------------------------------------
 
@@ -131,7 +134,7 @@ static enum rc acks_send(struct host *h, struct peer *p, uint32_t worker)
         w.read_round = a->read_round;
         w.commit = a->commit;
         w.is_rejected = a->is_rejected;
-        host_pack_item(b, &w.base);
+        log_envelope_put_ack(b, &w);
     }
     pack_total(b, p->inflow[worker].receipt);
     buf_u8(b, 3 << 3 | 0);  // Field 3: whose.
@@ -165,7 +168,7 @@ static bool are_acks_held(struct host *h, const struct peer *p)
 
 static void acks_flush(struct host *h, struct peer *p)
 {
-    if (are_acks_held(h, p)) {
+    if (p->acks_held_until != 0 && are_acks_held(h, p)) {
         return;
     }
     p->acks_held_until = 0;
@@ -283,7 +286,7 @@ void host_frame_append(struct host *h, struct peer *p, const struct consensus_ms
     uint64_t runs[CONSENSUS_TERM_RUNS * 2];
     Cluster__AppendHeader a = host_frame_header(m, runs, bytes);
     a.is_unhurried = host_is_unhurried(h, m);
-    host_pack_item(&p->append, &a.base);
+    log_envelope_put_append(&p->append, &a);
     p->sent += bytes + HOST_APPEND_COST;
     p->raw_bytes += bytes;
     h->metrics.entries_sent += m->count;

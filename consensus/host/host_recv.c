@@ -8,6 +8,7 @@
 // A message for another replica than ours, or for a group we do not have, changes nothing (P19): the sender
 // is told, and the owner of this host may look the group up.
 #include "consensus/host/host_core.h"
+#include "proto/log_envelope.h"
 #include <assert.h>
 #include <stdlib.h>
 
@@ -184,8 +185,9 @@ static struct inflow *inflow_received(struct host *h, uint32_t node, const struc
 
 static void on_append(struct host *h, uint32_t node, const struct frame *f)
 {
-    Cluster__AppendBatch *b = cluster__append_batch__unpack(&h->arena.allocator, f->envelope.len, f->envelope.ptr);
-    if (b == NULL) {
+    Cluster__AppendBatch batch;
+    const Cluster__AppendBatch *b = &batch;
+    if (!log_envelope_read_appends(f->envelope, &h->arena, &batch)) {
         h->metrics.malformed++;
         return;
     }
@@ -294,8 +296,9 @@ static void on_receipt(struct host *h, uint32_t node, uint32_t worker, uint64_t 
 
 static void on_acks(struct host *h, uint32_t node, const struct frame *f)
 {
-    Cluster__AckBatch *b = cluster__ack_batch__unpack(&h->arena.allocator, f->envelope.len, f->envelope.ptr);
-    if (b == NULL) {
+    Cluster__AckBatch batch;
+    const Cluster__AckBatch *b = &batch;
+    if (!log_envelope_read_acks(f->envelope, &h->arena, &batch)) {
         h->metrics.malformed++;
         return;
     }
