@@ -41,9 +41,15 @@ uint64_t hash_bytes(struct span key)
         memcpy(&w, key.ptr + i, 8);
         h = hash_u64(h ^ w);
     }
+    // The last bytes count as a little-endian word that is padded with zeros.
     uint64_t w = 0;
-    if (i < key.len) {
-        memcpy(&w, key.ptr + i, key.len - i);
+    if (i > 0 && i < key.len) {
+        memcpy(&w, key.ptr + key.len - 8, 8);
+        w >>= 8 * (i + 8 - key.len);
+    } else {
+        for (size_t at = key.len; at > i; at--) {
+            w = w << 8 | key.ptr[at - 1];
+        }
     }
     return hash_u64(h ^ w);
 }
@@ -182,16 +188,16 @@ static void rebuild(struct map *m)
     }
 }
 
-static bool slot_matches(const struct map *m, const struct map_slot *s, uint64_t key, struct span bytes)
+static inline bool slot_matches(const struct map *m, const struct map_slot *s, uint64_t key, struct span bytes)
 {
     return slot_key(m, s) == key &&
            (!m->has_bytes || bytes.len == 0 || memcmp(s->bytes, bytes.ptr, bytes.len) == 0);
 }
 
 // Returns the place of the key in the index, or its position if there is no index, or UINT32_MAX.
-static uint32_t find(const struct map *m, uint64_t key, struct span bytes)
+// Inlined in map_get, it loses all that concerns keys of bytes.
+__attribute__((always_inline)) static inline uint32_t find(const struct map *m, uint64_t key, struct span bytes)
 {
-    steps_add(STEPS_FOR_LOOKUP);
     if (m->count == 0) {
         return UINT32_MAX;
     }
@@ -218,7 +224,7 @@ static struct map_slot *slot_found(const struct map *m, uint32_t found)
     return slot_at(m, m->index ? m->index[found] - 1 : found);
 }
 
-static void *get(const struct map *m, uint64_t key, struct span bytes)
+__attribute__((always_inline)) static inline void *get(const struct map *m, uint64_t key, struct span bytes)
 {
     uint32_t i = find(m, key, bytes);
     return i == UINT32_MAX ? NULL : slot_found(m, i)->value;
@@ -227,6 +233,7 @@ static void *get(const struct map *m, uint64_t key, struct span bytes)
 static void put(struct map *m, uint64_t key, struct span bytes, void *value)
 {
     assert(value);
+    steps_add(STEPS_FOR_LOOKUP);
     uint32_t i = find(m, key, bytes);
     if (i != UINT32_MAX) {
         struct map_slot *old = slot_found(m, i);
@@ -259,6 +266,7 @@ static void put(struct map *m, uint64_t key, struct span bytes, void *value)
 
 static void *take_out(struct map *m, uint64_t key, struct span bytes)
 {
+    steps_add(STEPS_FOR_LOOKUP);
     uint32_t i = find(m, key, bytes);
     if (i == UINT32_MAX) {
         return NULL;
@@ -282,6 +290,7 @@ static void *take_out(struct map *m, uint64_t key, struct span bytes)
 
 void *map_get(const struct map *m, uint64_t key)
 {
+    steps_add(STEPS_FOR_LOOKUP);
     assert(!m->has_bytes);
     return get(m, key, (struct span){0});
 }
@@ -300,6 +309,7 @@ void *map_remove(struct map *m, uint64_t key)
 
 void *map_get_bytes(const struct map *m, struct span key)
 {
+    steps_add(STEPS_FOR_LOOKUP);
     assert(m->has_bytes);
     return get(m, bytes_key(key), key);
 }

@@ -273,12 +273,28 @@ START_TEST(a_cursor_ends_with_its_map)
 }
 END_TEST
 
+// Hashes identify clusters between nodes, so their values must stay the same.
+START_TEST(the_last_bytes_of_a_key_are_hashed_as_a_padded_word)
+{
+    static const uint8_t text[] = "The quick brown fox jumps \xf0\xff\x80 over";
+    for (size_t len = 0; len < sizeof(text); len++) {
+        uint64_t words[sizeof(text) / 8 + 1] = {0}, hash = 0x9e3779b97f4a7c15u ^ len;
+        memcpy(words, text, len);
+        for (size_t i = 0; i <= len / 8; i++) {
+            hash = hash_u64(hash ^ words[i]);
+        }
+        ck_assert_uint_eq(hash_bytes(span_of(text, len)), hash);
+    }
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("map");
     TCase *t = tcase_create("map");
     tcase_set_timeout(t, 60);
     tcase_add_test(t, iteration_is_the_order_of_insertion_whatever_was_removed);
+    tcase_add_test(t, the_last_bytes_of_a_key_are_hashed_as_a_padded_word);
     tcase_add_test(t, a_map_agrees_with_an_array_under_random_use);
     tcase_add_test(t, a_map_of_two_entries_needs_no_index_and_grows_into_one);
     tcase_add_test(t, a_borrowing_map_has_the_keys_of_its_values);
