@@ -8,7 +8,9 @@
 // Sums are polynomials over GF(2), the highest bit the coefficient of x^0. What stands before `n` bytes
 // counts in the sum of the whole multiplied by x^(8n): that is how sums of neighbours are joined without their bytes.
 #include "node/base/crc32c.h"
+#include <assert.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <string.h>
 #if defined(__x86_64__)
@@ -34,6 +36,7 @@ static uint32_t shift[2 * WORDS * STEPS_MAX + 1];
 static uint64_t fold_by[WIDE_STEP / 16 + 1][2];
 static bool has_hardware, has_wide;
 static pthread_once_t once = PTHREAD_ONCE_INIT;
+static atomic_bool shared_is_prepared;  // Release and acquire. It saves the call of pthread_once.
 
 static uint32_t soft(uint32_t crc, const uint8_t *p, size_t n)
 {
@@ -96,6 +99,14 @@ static void init(void)
 #elif defined(__aarch64__)
     has_hardware = (getauxval(AT_HWCAP) & HWCAP_CRC32) != 0;
 #endif
+    atomic_store_explicit(&shared_is_prepared, true, memory_order_release);
+}
+
+static inline void prepare(void)
+{
+    if (!atomic_load_explicit(&shared_is_prepared, memory_order_acquire)) {
+        pthread_once(&once, init);
+    }
 }
 
 #if defined(__x86_64__)
@@ -135,6 +146,12 @@ HARD_INLINE uint64_t move8(uint8_t *to, const uint8_t *p, size_t at)
         memcpy(to + at, &x, 8);
     }
     return x;
+}
+
+HARD_INLINE uint64_t sum16(uint64_t crc, uint8_t *to, const uint8_t *p, size_t at)
+{
+    crc = _mm_crc32_u64(crc, move8(to, p, at));
+    return _mm_crc32_u64(crc, move8(to, p, at + 8));
 }
 
 // Sums so many steps at `p` and, if `to` is not NULL, copies them there.
@@ -182,20 +199,32 @@ HARD_INLINE uint32_t hard(uint32_t crc, uint8_t *to, const uint8_t *p, size_t n)
         p += steps * STEP;
         to = to ? to + steps * STEP : NULL;
     }
-    for (; n >= 8; n -= 8, p += 8) {
-        uint64_t x;
-        memcpy(&x, p, 8);
-        a = _mm_crc32_u64(a, x);
-        if (to) {
-            memcpy(to, &x, 8);
-            to += 8;
-        }
+    size_t at = 0;
+    for (; n - at >= 32; at += 32) {
+        a = sum16(sum16(a, to, p, at), to, p, at + 16);
+    }
+    if (n & 16) {
+        a = sum16(a, to, p, at);
+        at += 16;
+    }
+    if (n & 8) {
+        a = _mm_crc32_u64(a, move8(to, p, at));
+        at += 8;
     }
     uint32_t tail = (uint32_t)a;
-    for (; n > 0; n--, p++) {
-        tail = _mm_crc32_u8(tail, *p);
+    if (n & 4) {
+        uint32_t x;
+        memcpy(&x, p + at, 4);
+        tail = _mm_crc32_u32(tail, x);
         if (to) {
-            *to++ = *p;
+            memcpy(to + at, &x, 4);
+        }
+        at += 4;
+    }
+    for (; at < n; at++) {
+        tail = _mm_crc32_u8(tail, p[at]);
+        if (to) {
+            to[at] = p[at];
         }
     }
     return tail;
@@ -208,6 +237,7 @@ HARD static uint32_t hard_sum(uint32_t crc, const uint8_t *p, size_t n)
 
 HARD static uint32_t hard_copy(uint32_t crc, uint8_t *to, const uint8_t *p, size_t n)
 {
+    assert(to != NULL);  // This also takes the test of `to` out of the loops.
     return hard(crc, to, p, n);
 }
 
@@ -265,6 +295,7 @@ WIDE static uint32_t wide_sum(uint32_t crc, const uint8_t *p, size_t n)
 
 WIDE static uint32_t wide_copy(uint32_t crc, uint8_t *to, const uint8_t *p, size_t n)
 {
+    assert(to != NULL);
     return wide(crc, to, p, n);
 }
 #elif defined(__aarch64__)
@@ -305,7 +336,7 @@ void __tsan_write_range(void *ptr, size_t n);
 uint32_t crc32c(uint32_t crc, const void *ptr, size_t n)
 {
     CHECK_RANGE(read, ptr, n);
-    pthread_once(&once, init);
+    prepare();
     if (has_wide && n >= WIDE_STEP) {
         return ~wide_sum(~crc, ptr, n);
     }
@@ -317,9 +348,12 @@ uint32_t crc32c(uint32_t crc, const void *ptr, size_t n)
 
 uint32_t crc32c_copy(uint32_t crc, void *to, const void *from, size_t n)
 {
+    if (n == 0) {
+        return crc;
+    }
     CHECK_RANGE(read, from, n);
     CHECK_RANGE(write, to, n);
-    pthread_once(&once, init);
+    prepare();
     if (has_wide && n >= WIDE_STEP) {
         return ~wide_copy(~crc, to, from, n);
     }
@@ -332,7 +366,7 @@ uint32_t crc32c_copy(uint32_t crc, void *to, const void *from, size_t n)
 
 uint32_t crc32c_combine(uint32_t crc1, uint32_t crc2, uint64_t len2)
 {
-    pthread_once(&once, init);
+    prepare();
     for (size_t k = 3; len2 != 0; len2 >>= 1, k++) {  // x^(8 len2)
         if (len2 & 1) {
             crc1 = multiply(power[k], crc1);
