@@ -18,7 +18,7 @@ enum queue_stream queue_command_stream(uint8_t kind)
     return kind == QUEUE_COMMAND_ENQUEUE ? QUEUE_STREAM_PUBLISH : QUEUE_STREAM_CONTROL;
 }
 
-static enum rc decode_enqueue(struct reader *r, struct queue_command *out)
+static inline enum rc decode_enqueue(struct reader *r, struct queue_command *out)
 {
     const uint8_t *p = reader_take(r, sizeof(out->enqueue.fixed));
     if (!p) {
@@ -131,11 +131,11 @@ static enum rc decode_purge(struct reader *r, struct queue_command *out)
     return reader_end(r);
 }
 
-static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
+// All kinds but enqueues, which are decoded several times for each message and should not pay for these.
+__attribute__((noinline)) static enum rc decode_by_kind(struct span rest, struct queue_command *out)
 {
+    struct reader reader = reader_of(rest), *r = &reader;
     switch (out->fixed.kind) {
-    case QUEUE_COMMAND_ENQUEUE:
-        return decode_enqueue(r, out);
     case QUEUE_COMMAND_CHECKOUT:
         return decode_checkout(r, out);
     case QUEUE_COMMAND_CREDIT:
@@ -228,7 +228,10 @@ enum rc queue_command_decode(struct span payload, struct queue_command *out)
     }
     out->session = (struct queue_session_id){
         .incarnation = out->fixed.incarnation, .counter = out->fixed.counter, .node = out->fixed.node};
-    return decode_by_kind(&r, out);
+    if (out->fixed.kind == QUEUE_COMMAND_ENQUEUE) {
+        return decode_enqueue(&r, out);
+    }
+    return decode_by_kind(reader_span(&r, reader_left(&r)), out);
 }
 
 // `rest` is left behind the fixed parts.
@@ -246,20 +249,23 @@ static enum rc open_enqueue(struct span payload, struct queue_command *c, struct
 enum rc queue_message_decode(struct span payload, struct queue_message *out)
 {
     struct queue_command c;
-    struct reader r;
-    TRY(open_enqueue(payload, &c, &r));
+    TRY(queue_command_decode(payload, &c));
+    if (c.fixed.kind != QUEUE_COMMAND_ENQUEUE) {
+        return RC_MALFORMED;
+    }
+    // The parts lie next to each other, and their lengths have been checked.
     const struct queue_enqueue_wire *e = &c.enqueue.fixed;
-    out->exchange = reader_span(&r, e->exchange_len);
-    struct reader keys = reader_of(reader_span(&r, e->keys_len));
+    out->exchange = span_of(c.enqueue.keys.ptr - e->exchange_len, e->exchange_len);
+    struct reader keys = reader_of(c.enqueue.keys);
     out->routing_key = reader_span(&keys, reader_u16(&keys) & QUEUE_KEY_MAX);
-    out->header = reader_span(&r, e->header_len);
-    const struct span annotations = reader_span(&r, e->annotations_len);
+    out->header = c.enqueue.header;
+    const struct span annotations = span_of(c.enqueue.header.ptr + e->header_len, e->annotations_len);
     out->was_delivered = annotations.len > 0 && message_is_redelivered(annotations);
     out->origin_node = c.session.node;
     out->follows = c.enqueue.follows;
     out->delivery_count = annotations.len > 0 ? message_earlier_failures(annotations) : 0;
-    out->body = reader_span(&r, e->body_len);
-    return keys.is_bad || !queue_message_has_short_names(out) ? RC_MALFORMED : reader_end(&r);
+    out->body = c.enqueue.body;
+    return keys.is_bad || !queue_message_has_short_names(out) ? RC_MALFORMED : RC_OK;
 }
 
 enum rc queue_stored_message_decode(struct span payload, struct buf *keys, struct stored_message *out)
