@@ -292,7 +292,10 @@ void group_execute(struct group *g, struct consensus_out *out, struct span recor
     if (out->wants_send) {
         group_ready(g, GROUP_SEND);
     }
-    group_timer_update(g);
+    // Sending changes the deadline again, so host_send_group sets the timer, once for all the steps of a turn.
+    if (!out->wants_send || group_is_gone(g)) {
+        group_timer_update(g);
+    }
 }
 
 void group_timer_update(struct group *g)

@@ -95,7 +95,7 @@ static enum rc propose(struct group *g, const struct glog_part *parts, uint32_t 
         host_send_later(g);
     } else {
         w->sent_at = host_now(g->host);
-        group_ready(g, GROUP_SEND);
+        out.wants_send = true;
     }
     group_execute(g, &out, span_of(NULL, 0), 0);
     return RC_OK;

@@ -232,6 +232,7 @@ void host_send_group(struct group *g, bool is_news_due)
     struct consensus_status st;
     g->ops->status(g->replica, &st);
     if (st.role != ROLE_LEADER || (g->flags & GROUP_INSTALLING)) {
+        group_timer_update(g);
         return;
     }
     if (is_news_due && g->work) {

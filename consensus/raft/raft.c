@@ -461,18 +461,33 @@ static void lost_memory(struct replica *r, uint64_t now_ns, struct consensus_out
 
 // ---- views -------------------------------------------------------------------------------------------------------
 
-static bool is_level(const struct replica *r, uint32_t at)
+static void status_of_peers(const struct replica *r, struct consensus_status *out)
 {
-    if (at == r->lead->self) {
-        return false;
+    const struct lead *lead = r->lead;
+    uint32_t regressed = 0, regressed_at = 0, level_at = 0;
+    uint64_t match_min = r->commit;
+    for (uint32_t i = 0; i < lead->peers_count; i++) {
+        if (i == lead->self) {
+            continue;
+        }
+        const struct peer *p = raft_peer(r, i);
+        if (p->is_regressed) {
+            regressed++;
+            regressed_at |= 1u << i;
+        } else if (p->match >= r->commit || (p->state == PEER_REPLICATE && p->next > r->last)) {
+            level_at |= 1u << i;
+        }
+        match_min = p->match < match_min ? p->match : match_min;
     }
-    const struct peer *p = raft_peer(r, at);
-    return !p->is_regressed && (p->match >= r->commit || (p->state == PEER_REPLICATE && p->next > r->last));
+    out->regressed = regressed;
+    out->regressed_at = regressed_at;
+    out->level_at = level_at;
+    out->lag = r->commit - match_min;
 }
 
 static void raft_status(const struct replica *r, struct consensus_status *out)
 {
-    const struct member *leader = config_find(r->config, leader_known(r));
+    const struct member *leader = r->role == ROLE_LEADER ? NULL : config_find(r->config, leader_known(r));
     *out = (struct consensus_status){
         .role = (enum consensus_role)r->role,
         .term = r->hard.term,
@@ -489,14 +504,8 @@ static void raft_status(const struct replica *r, struct consensus_status *out)
         .is_amnesiac = r->is_amnesiac,
         .config = r->config,
     };
-    for (uint32_t i = 0; r->role == ROLE_LEADER && i < r->lead->peers_count; i++) {
-        const bool is_regressed = i != r->lead->self && raft_peer(r, i)->is_regressed;
-        out->regressed += is_regressed;
-        out->regressed_at |= (uint32_t)is_regressed << i;
-        out->level_at |= (uint32_t)is_level(r, i) << i;
-        if (i != r->lead->self && raft_peer(r, i)->match + out->lag < r->commit) {
-            out->lag = r->commit - raft_peer(r, i)->match;
-        }
+    if (r->role == ROLE_LEADER) {
+        status_of_peers(r, out);
     }
 }
 
