@@ -329,6 +329,7 @@ struct host {
     uint64_t now;
     int64_t time_ms;
     bool is_now_known;
+    bool is_time_known;  // `time_ms` belongs to `now`.
     bool is_failed;  // The WAL failed: nothing leaves any more.
 
     struct map map;  // struct group by its id.

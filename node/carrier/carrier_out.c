@@ -162,11 +162,16 @@ void carrier_recycle(struct carrier *c)
     list_splice(&c->sent_before, &c->sent);
 }
 
+static bool has_unsent(const struct carrier_link *link)
+{
+    return !list_is_empty(&link->packets) || !list_is_empty(&link->runs) || link->owes_notice;
+}
+
 bool carrier_has_unsent(const struct carrier *c)
 {
     uint32_t pos = 0;
     for (const struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
-        if (!list_is_empty(&link->packets) || !list_is_empty(&link->runs) || link->owes_notice) {
+        if (has_unsent(link)) {
             return true;
         }
     }
@@ -355,6 +360,10 @@ static enum rc send_runs(struct carrier_link *link)
 
 void carrier_flush_link(struct carrier_link *link, uint64_t now_ns)
 {
+    if (!has_unsent(link)) {
+        link->is_blocked = false;
+        return;
+    }
     enum rc rc = send_packets(link);
     if (rc == RC_OK || rc == RC_BUSY) {
         rc = send_runs(link);

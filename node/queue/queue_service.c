@@ -15,6 +15,7 @@
 #include "node/queue/leader/queue_watch.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/queue_pair.h"
+#include "node/queue/queue_turn.h"
 #include "node/queue/wire/queue_legacy.h"
 #include <stdlib.h>
 
@@ -381,19 +382,26 @@ static void check_lanes(struct queue_service *q, uint64_t now)
     }
 }
 
-uint64_t queue_service_turn(struct queue_service *q)
+void queue_service_timers(struct queue_service *q)
 {
-    // A command must not be stamped with a time from before it arrived, or its delay and its TTL would end early.
     host_forget_time(q->config.host);
     queue_clock_poll(q);
-    uint64_t now = queue_service_now(q), proposed = q->metrics.commands_proposed;
-    carrier_recycle(&q->lanes.carrier);
+    const uint64_t now = queue_service_now(q);
     check_lanes(q, now);
     check_clocks(q, now);
     queue_spares_turn(q, now);
-    queue_watches_turn(q, now);
     timer_heap_fire(&q->timers, now, on_leader_timer);
     timer_heap_fire(&q->retries, now, queue_link_due);
+    queue_lanes_trim(&q->lanes, now);
+}
+
+bool queue_service_work(struct queue_service *q)
+{
+    // A command must not be stamped with a time from before it arrived, or its delay and its TTL would end early.
+    host_forget_time(q->config.host);
+    const uint64_t now = queue_service_now(q), proposed = q->metrics.commands_proposed;
+    carrier_recycle(&q->lanes.carrier);
+    queue_watches_turn(q, now);
     q->needs_host_turn = false;
     q->is_unfinished = is_overdue(q);  // Those who wait behind the overdue ones do not ask again.
     queue_lanes_serve(&q->lanes);
@@ -414,13 +422,19 @@ uint64_t queue_service_turn(struct queue_service *q)
         }
     }
     queue_lanes_flush(&q->lanes);
-    queue_lanes_trim(&q->lanes, now);
     q->is_unfinished |= q->wants_turn;
     q->wants_turn = false;
     queue_cuts_turn(q);
     queue_copies_turn(q, now);
+    return q->metrics.commands_proposed != proposed || q->needs_host_turn;
+}
+
+uint64_t queue_service_turn(struct queue_service *q)
+{
+    const uint64_t proposed = q->metrics.commands_proposed;
+    queue_service_timers(q);
     // Proposals want a host_turn, which may have been before this one.
-    return q->metrics.commands_proposed != proposed || q->needs_host_turn ? 0 : queue_service_next(q);
+    return queue_service_work(q) || q->metrics.commands_proposed != proposed ? 0 : queue_service_next(q);
 }
 
 static void sooner(uint64_t *at, uint64_t other)

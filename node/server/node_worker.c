@@ -12,6 +12,7 @@
 #include "node/base/turn.h"
 #include "node/broker/policies/compatibility.h"
 #include "node/broker/held_replicas.h"
+#include "node/queue/queue_turn.h"
 #include "node/quota/quotas.h"
 #include "node/server/node.h"
 #include "node/server/queue_hooks.h"
@@ -418,8 +419,8 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, series_turn(host_now(w->host)));
         budget_turn(&w->budget);
         protocols_turn_begin(w);
-        turn_doing("finished log writes");
         for (struct wal_submission *s; (s = wal_thread_poll(n->wal, w->number)) != NULL;) {
+            turn_doing("finished log writes");
             host_wal_done(w->host, s);
         }
         turn_doing("metadata and membership");
@@ -431,14 +432,15 @@ uint64_t node_worker_turn(void *ctx)
             queue_service_nodes_changed(w->queues);
         }
         events_turn(n->events, w->number);
-        queue_service_turn(w->queues);
+        queue_service_timers(w->queues);
+        queue_service_work(w->queues);
         socket_pool_answer_early(w->sockets);
         next = earlier(next, broker_turn(w->broker));
         turn_doing("streams");
         drivers_turn(w);
         turn_doing("replication and queues");
         next = earlier(next, host_turn(w->host));
-        next = earlier(next, queue_service_turn(w->queues));
+        next = queue_service_work(w->queues) ? 0 : next;
         turn_doing("output to clients and other nodes");
         quota_service_turn(n->quota_service, w->number);
         session_service_turn(w->sessions);
@@ -449,14 +451,14 @@ uint64_t node_worker_turn(void *ctx)
             host_net(w->host)->flush(host_net(w->host));
         }
         next = earlier(next, protocols_turn_end(w));
-        next = earlier(next, queue_service_next(w->queues));
         next = earlier(next, socket_pool_flush(w->sockets));
+        next = earlier(next, queue_service_next(w->queues));
         next = earlier(next, session_service_next(w->sessions));
         atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues) + queue_drivers_leading(w->queues),
                               memory_order_relaxed);
         next = earlier(next, leader_log_turn(&w->leader_log, host_now(w->host)));
         open_when_ready(w);
-        next = earlier(next, drain_turn(w, clock_mono_ns(env_system_clock())));
+        next = earlier(next, drain_turn(w, host_now(w->host)));
         if (host_is_failed(w->host)) {
             log_critical("the disk failed: this node stops, so that nothing is acknowledged that is not durable");
             abort();
@@ -464,11 +466,12 @@ uint64_t node_worker_turn(void *ctx)
     }
     if (w->number == 0 && !n->app.is_stopped) {
         turn_doing("cluster upkeep");
-        next = earlier(next, cluster_link_turn(n, clock_mono_ns(env_system_clock())));
-        next = earlier(next, listeners_turn(n, clock_mono_ns(env_system_clock())));
-        next = earlier(next, alarm_turn(n, clock_mono_ns(env_system_clock())));
+        const uint64_t now = clock_mono_ns(env_system_clock());
+        next = earlier(next, cluster_link_turn(n, now));
+        next = earlier(next, listeners_turn(n, now));
+        next = earlier(next, alarm_turn(n, now));
         if (n->ctl) {
-            next = earlier(next, boot_definitions_turn(n, clock_mono_ns(env_system_clock())));
+            next = earlier(next, boot_definitions_turn(n, now));
             next = earlier(next, mgmt_turn(n->mgmt));
         }
     }

@@ -63,6 +63,7 @@ static void drain_slice(struct worker *w)
         w->taken = inbox_take(&w->inbox);
     }
     if (w->taken) {
+        turn_doing("work from other threads");
         const struct turn_slice slice = turn_slice_begin(env_system_clock(), JOBS_SLICE_MS);
         run_taken(w, &slice);
     }
@@ -105,7 +106,6 @@ static void on_prepare(uv_prepare_t *p)
 {
     struct worker *w = p->data;
     w->wants_turn = false;
-    turn_doing("work from other threads");
     drain_slice(w);
     if (atomic_load_explicit(&w->shared_stop, memory_order_acquire)) {
         drain(w);

@@ -9,12 +9,11 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     return &amqp09_client_create(service, &connection_client_io, socket, peer)->conn;
 }
 
-// Queues that learnt what was taken may have something to send or to propose.
 static uint64_t flushed(void *service)
 {
     const struct amqp09 *s = service;
     const bool has_work = !list_is_empty(&s->ready) || !list_is_empty(&s->graves);
-    return has_work ? 0 : queue_service_next(s->shared->queues);
+    return has_work ? 0 : UINT64_MAX;
 }
 
 const struct protocol amqp09_protocol = {

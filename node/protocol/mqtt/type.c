@@ -179,7 +179,7 @@ static uint64_t turn_end(void *service)
     struct mqtt_service *s = service;
     s->turns++;
     mqtt_peers_turn(s);
-    return session_service_next(s->sessions);  // It has packets to send.
+    return UINT64_MAX;  // The worker asks the session service, which has its packets.
 }
 
 static uint64_t next(const void *service)

@@ -66,7 +66,9 @@ void queue_clock_poll(struct queue_service *q)
     if (is_first && !cluster_time_is_known(host_clock(q->config.host))) {
         return;
     }
-    host_forget_time(q->config.host);
+    if (is_first) {
+        host_forget_time(q->config.host);
+    }
     const int64_t base_ms = host_time_ms(q->config.host) - (int64_t)(queue_service_now(q) / QUEUE_NS_PER_MS);
     if (is_first) {
         q->knows_time = true;
