@@ -10,6 +10,7 @@ void carrier_init(struct carrier *c, const struct carrier_service *service, stru
     assert(service->keeps_payloads || service->headroom == 0);
     *c = (struct carrier){.service = service, .net = net, .budget = budget, .worker = worker};
     map_init_u64(&c->links);
+    list_init(&c->all_links);
     list_init(&c->sent);
     list_init(&c->sent_before);
     pb_arena_init(&c->arena);
@@ -17,10 +18,10 @@ void carrier_init(struct carrier *c, const struct carrier_service *service, stru
 
 void carrier_deinit(struct carrier *c)
 {
-    uint32_t pos = 0;
-    for (struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
+    for (struct carrier_link *link; (link = carrier_next_link(c, NULL)) != NULL;) {
         carrier_disconnected(link, UINT64_MAX);
         carrier_node_gone(c, link->node);
+        list_remove(&link->in_carrier);
         free(map_remove(&c->links, link->node));
     }
     map_deinit(&c->links);
@@ -33,11 +34,6 @@ void carrier_deinit(struct carrier *c)
 struct carrier_link *carrier_find_link(const struct carrier *c, uint32_t node)
 {
     return map_get(&c->links, node);
-}
-
-struct carrier_link *carrier_next_link(const struct carrier *c, uint32_t *pos)
-{
-    return map_next(&c->links, pos, NULL, NULL);
 }
 
 struct carrier_link *carrier_link(struct carrier *c, uint32_t node)
@@ -56,6 +52,7 @@ struct carrier_link *carrier_link(struct carrier *c, uint32_t node)
         link->inflows[i].packet.headroom = c->service->headroom;
     }
     map_put(&c->links, node, link);
+    list_add_tail(&c->all_links, &link->in_carrier);
     return link;
 }
 

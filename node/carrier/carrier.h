@@ -122,6 +122,7 @@ struct carrier_inflow {
 // The traffic with one other node. Services may read it.
 struct carrier_link {
     struct carrier *carrier;
+    struct list in_carrier;
     uint32_t node;
     struct list packets, runs;
     struct list paused;              // Runs that wait for carrier_run_resume.
@@ -149,6 +150,7 @@ struct carrier {
     struct budget *budget;  // What is arriving is charged to its BUDGET_PARTIAL.
     uint32_t worker;
     struct map links;               // By node id.
+    struct list all_links;          // The same, oldest first. Every turn walks them.
     struct list sent, sent_before;  // Packets that the net may still read.
     bool owes_answers;              // An inflow does.
     struct pb_arena arena;
@@ -162,8 +164,12 @@ void carrier_deinit(struct carrier *c);                               // Release
 struct carrier_link *carrier_link(struct carrier *c, uint32_t node);  // Creates it on first use.
 // Returns NULL if there has been no traffic with the node.
 struct carrier_link *carrier_find_link(const struct carrier *c, uint32_t node);
-// Iterates over the links, from `*pos` = 0 until it returns NULL.
-struct carrier_link *carrier_next_link(const struct carrier *c, uint32_t *pos);
+// Iterates over the links, from `after` = NULL until it returns NULL.
+static inline struct carrier_link *carrier_next_link(const struct carrier *c, const struct carrier_link *after)
+{
+    struct list *next = after == NULL ? c->all_links.next : after->in_carrier.next;
+    return next == &c->all_links ? NULL : list_entry(next, struct carrier_link, in_carrier);
+}
 
 // ---- sending ----
 

@@ -115,8 +115,7 @@ bool carrier_run_has_grown(struct carrier *c, bool (*matches)(const void *ctx, s
                            const void *ctx)
 {
     bool has_grown = false;
-    uint32_t pos = 0;
-    for (struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
+    for (struct carrier_link *link = NULL; (link = carrier_next_link(c, link)) != NULL;) {
         for (uint32_t i = 0; i < FRAME_WORKERS_MAX; i++) {
             list_each(item, &link->inflows[i].runs)
             {

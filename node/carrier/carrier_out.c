@@ -169,8 +169,7 @@ static bool has_unsent(const struct carrier_link *link)
 
 bool carrier_has_unsent(const struct carrier *c)
 {
-    uint32_t pos = 0;
-    for (const struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
+    for (const struct carrier_link *link = NULL; (link = carrier_next_link(c, link)) != NULL;) {
         if (has_unsent(link)) {
             return true;
         }
@@ -396,8 +395,7 @@ void carrier_flush(struct carrier *c, uint64_t now_ns)
 {
     const bool owes_answers = c->owes_answers;
     c->owes_answers = false;
-    uint32_t pos = 0;
-    for (struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
+    for (struct carrier_link *link = NULL; (link = carrier_next_link(c, link)) != NULL;) {
         if (owes_answers) {
             send_answers(link);
         }
@@ -422,8 +420,7 @@ void carrier_taken(struct carrier *c, uint32_t node, uint64_t connection, uint64
 uint32_t carrier_stuck(struct carrier *c, uint64_t now_ns, uint64_t timeout_ns, uint8_t doublings)
 {
     struct carrier_link *found = NULL;
-    uint32_t pos = 0;
-    for (struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
+    for (struct carrier_link *link = NULL; (link = carrier_next_link(c, link)) != NULL;) {
         if (list_is_empty(&link->runs) || !is_window_full(link)) {
             link->stuck_since_ns = 0;
         } else if (link->stuck_since_ns == 0) {

@@ -179,8 +179,7 @@ static bool is_full(const struct carrier_link *link)
 void stream_links_flush(struct stream_service *s)
 {
     struct carrier_link *moved = NULL;
-    uint32_t pos = 0;
-    for (struct carrier_link *link; (link = carrier_next_link(&s->carrier, &pos)) != NULL;) {
+    for (struct carrier_link *link = NULL; (link = carrier_next_link(&s->carrier, link)) != NULL;) {
         const bool was_full = is_full(link);
         const size_t unsent = link->packet_bytes;
         carrier_flush_link(link, 0);
