@@ -90,14 +90,6 @@ void arena_deinit(struct arena *a)
 
 // ---- chunks -------------------------------------------------------------------------------------
 
-struct chunk *arena_chunk(const struct arena *a, uint64_t ref)
-{
-    uint32_t at = (uint32_t)(ref >> 32) - a->table_base;
-    assert(at < a->table_len);
-    assert(a->table[at] != NULL);
-    return a->table[at];
-}
-
 static struct chunk *chunk_create(struct arena *a)
 {
     if (a->table_len == a->table_cap && a->table_gone >= a->table_cap / 2 && a->table_gone > 0) {

@@ -116,7 +116,14 @@ void arena_lane_end(struct arena *a, enum arena_lane_id lane);
 uint32_t arena_add_file(struct arena *a, uint64_t file_seq);
 void arena_file_filled(struct arena *a, uint32_t id);
 
-struct chunk *arena_chunk(const struct arena *a, uint64_t ref);  // Never NULL for a valid reference.
+// Never NULL for a valid reference.
+static inline struct chunk *arena_chunk(const struct arena *a, uint64_t ref)
+{
+    uint32_t at = (uint32_t)(ref >> 32) - a->table_base;
+    assert(at < a->table_len);
+    assert(a->table[at] != NULL);
+    return a->table[at];
+}
 static inline void arena_ref_add(struct arena *a, uint64_t ref)
 {
     arena_chunk(a, ref)->refs++;

@@ -522,12 +522,14 @@ void glog_publish_snapshot(struct glog *g, struct snapshot *s, uint64_t bytes_be
 // hardware cannot guess where the next headers are.
 static void prefetch_after(const struct glog *g, uint64_t index)
 {
-    enum { ENTRIES_AHEAD = 4, LINE_BYTES = 64, LINES = 3 };
+    enum { ENTRIES_AHEAD = 4, LINE_BYTES = 64 };
     const uint64_t next = index + ENTRIES_AHEAD;
     const uint64_t ref = next - g->window_first < g->window_count ? glog_window_ref(g, next) : REF_NONE;
     const uint8_t *p = ref != REF_NONE ? arena_ptr(&g->worker->arena, ref) : NULL;
-    for (uintptr_t line = 0; p != NULL && line < LINES; line++) {
-        __builtin_prefetch((const void *)((uintptr_t)p + line * LINE_BYTES));
+    if (p != NULL) {
+        __builtin_prefetch(p);
+        __builtin_prefetch((const void *)((uintptr_t)p + LINE_BYTES));
+        __builtin_prefetch((const void *)((uintptr_t)p + 2 * LINE_BYTES));
     }
 }
 

@@ -382,7 +382,7 @@ static void serve(struct publisher *p)
 
 void publisher_send_gathered(struct publisher *p)
 {
-    if (!p->sender.is_full) {
+    if (!p->sender.is_full && oldest(p)) {
         serve(p);
     }
 }

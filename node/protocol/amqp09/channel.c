@@ -286,7 +286,7 @@ static void process(struct channel *ch, uint8_t type, struct span payload)
     }
 }
 
-static bool must_wait(const struct channel *ch)
+static inline bool must_wait(const struct channel *ch)
 {
     return ch->pending || !channel_is_open(ch) || ch->connection->session.is_halted ||
            budget_is_waiting(&ch->rate_waiter) || (ch->is_publisher_full && publisher_is_behind(ch->publisher));

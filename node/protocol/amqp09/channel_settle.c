@@ -72,7 +72,7 @@ static void settle_tags(struct channel *ch, uint64_t tag, bool is_multiple, enum
     struct run r = {.channel = ch, .how = how};
     if (tag == 0 && is_multiple) {
         tag = UINT64_MAX;  // All; none is fine too.
-    } else if (!unacked_has(&ch->unacked, tag)) {
+    } else if (is_multiple ? !unacked_has(&ch->unacked, tag) : !unacked_take(&ch->unacked, tag, &e)) {
         if (ch->connection->conn.has_released && !ch->tx) {
             connection_stop_output(&ch->connection->conn);  // A close-ok would say that this has taken effect.
             return;
@@ -82,8 +82,6 @@ static void settle_tags(struct channel *ch, uint64_t tag, bool is_multiple, enum
         return;
     }
     if (!is_multiple) {
-        bool is_open = unacked_take(&ch->unacked, tag, &e);
-        assert(is_open);
         settle(ch, &r, &e);
     }
     while (is_multiple && unacked_take_first(&ch->unacked, tag, &e)) {

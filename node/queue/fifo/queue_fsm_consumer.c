@@ -304,12 +304,16 @@ void queue_consumer_push(struct queue_fsm_consumer *c, struct queue_unsettled u)
 static uint32_t lower_bound(const struct queue_fsm_consumer *c, uint64_t number)
 {
     uint32_t lo = c->start, hi = c->len;
-    if (lo < hi && number > c->unsettled[lo].number) {
-        // Without closed-up holes the place is known.
-        uint64_t guess = lo + (number - c->unsettled[lo].number);
-        if (guess < hi && c->unsettled[guess].number == number) {
-            return (uint32_t)guess;
-        }
+    if (lo == hi || number <= c->unsettled[lo].number) {
+        return lo;
+    }
+    if (number > c->unsettled[hi - 1].number) {
+        return hi;
+    }
+    // Without closed-up holes the place is known.
+    const uint64_t guess = lo + (number - c->unsettled[lo].number);
+    if (guess < hi && c->unsettled[guess].number == number) {
+        return (uint32_t)guess;
     }
     while (lo < hi) {
         uint32_t mid = lo + (hi - lo) / 2;

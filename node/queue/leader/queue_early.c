@@ -32,6 +32,11 @@ const struct queue_unsettled *queue_early_next(const struct queue_server_consume
     if (low == count || items[count - 1].number <= number) {
         return NULL;
     }
+    // The numbers mostly have no gaps.
+    const uint64_t behind = items[count - 1].number - number;
+    if (behind <= count - low && items[count - behind].number == number + 1) {
+        return &items[count - behind];
+    }
     for (size_t high = count - 1; low < high;) {
         const size_t middle = low + (high - low) / 2;
         if (items[middle].number <= number) {
