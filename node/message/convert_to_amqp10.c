@@ -186,5 +186,5 @@ bool convert_to_amqp10_with(const struct convert_message *m, struct span origina
         amqp10_put_descriptor(head, AMQP10_DATA);
         amqp10_put_length(head, AMQP10_BINARY, m->body.len + m->body_more.len);
     }
-    return table_find_string(p.headers, "x-stream-filter-value", filter_value);
+    return p.headers.len > 0 && table_find_string(p.headers, "x-stream-filter-value", filter_value);
 }

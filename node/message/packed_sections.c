@@ -131,6 +131,9 @@ static bool is_converted(struct span key, struct span headers)
 uint32_t packed_sections_put_annotations(struct buf *to, const struct packed_sections *packed,
                                          struct span headers)
 {
+    if (packed->annotations.count == 0) {
+        return 0;
+    }
     struct amqp10_items items = amqp10_items_of(&packed->annotations);
     struct amqp10_value key, value;
     uint32_t pairs = 0;

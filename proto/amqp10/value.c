@@ -2,6 +2,7 @@
 // The high nibble of a format code gives the width of a value or of its size field (part 1, section 1.2), so
 // one table from code to type is enough to read everything.
 #include "proto/amqp10/value.h"
+#include "node/base/writer.h"
 
 enum {
     FORMAT_DESCRIBED = 0x00,
@@ -198,37 +199,56 @@ static uint8_t shortest_format(const struct amqp10_value *v)
     }
 }
 
-void amqp10_put_length(struct buf *b, enum amqp10_type type, size_t len)
+// Reserves `more` bytes behind the format code and the length.
+static inline struct writer open_variable(struct buf *b, enum amqp10_type type, size_t len, size_t more)
 {
     assert(type >= AMQP10_BINARY && type <= AMQP10_SYMBOL);
     assert(len <= UINT32_MAX);
-    if (len <= UINT8_MAX) {
-        buf_u8(b, FORMATS[type]);
-        buf_u8(b, (uint8_t)len);
+    const bool is_wide = len > UINT8_MAX;
+    struct writer w = writer_open(b, 1 + (is_wide ? sizeof(uint32_t) : sizeof(uint8_t)) + more);
+    if (is_wide) {
+        writer_u8(&w, FORMATS[type] | FORMAT_WIDE);
+        writer_u32be(&w, (uint32_t)len);
     } else {
-        buf_u8(b, FORMATS[type] | FORMAT_WIDE);
-        buf_u32be(b, (uint32_t)len);
+        writer_u8(&w, FORMATS[type]);
+        writer_u8(&w, (uint8_t)len);
     }
+    return w;
+}
+
+void amqp10_put_length(struct buf *b, enum amqp10_type type, size_t len)
+{
+    const struct writer w = open_variable(b, type, len, 0);
+    writer_close(&w, b);
+}
+
+static void put_variable(struct buf *b, enum amqp10_type type, struct span bytes)
+{
+    struct writer w = open_variable(b, type, bytes.len, bytes.len);
+    writer_bytes(&w, bytes.ptr, bytes.len);
+    writer_close(&w, b);
 }
 
 void amqp10_put(struct buf *b, struct amqp10_value value)
 {
     assert(value.type < AMQP10_LIST);
     if (value.type >= AMQP10_BINARY) {
-        amqp10_put_length(b, value.type, value.bytes.len);
-        buf_span_bytes(b, value.bytes);
+        put_variable(b, value.type, value.bytes);
         return;
     }
     const uint8_t format = shortest_format(&value);
-    buf_u8(b, format);
+    const size_t width = fixed_width(format);
+    struct writer w = writer_open(b, 1 + width);
+    writer_u8(&w, format);
     if (value.type == AMQP10_UUID) {
-        assert(value.bytes.len == fixed_width(format));
-        buf_span_bytes(b, value.bytes);
-        return;
+        assert(value.bytes.len == width);
+        writer_bytes(&w, value.bytes.ptr, width);
+    } else {
+        for (size_t i = width; i > 0; i--) {
+            writer_u8(&w, (uint8_t)(value.number >> 8 * (i - 1)));
+        }
     }
-    for (size_t i = fixed_width(format); i > 0; i--) {
-        buf_u8(b, (uint8_t)(value.number >> 8 * (i - 1)));
-    }
+    writer_close(&w, b);
 }
 
 void amqp10_put_flag(struct buf *b, bool is_set)
@@ -238,7 +258,7 @@ void amqp10_put_flag(struct buf *b, bool is_set)
 
 void amqp10_put_symbol(struct buf *b, const char *text)
 {
-    amqp10_put(b, amqp10_bytes(AMQP10_SYMBOL, span_str(text)));
+    put_variable(b, AMQP10_SYMBOL, span_str(text));
 }
 
 void amqp10_put_descriptor(struct buf *b, uint8_t code)
