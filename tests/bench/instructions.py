@@ -27,6 +27,8 @@ COLUMNS = ("instructions", "system calls", "wake-ups", "clock reads", "allocatio
 CALLS = {"wake-ups": ("epoll_wait", "epoll_pwait", "sem_wait", "sem_clockwait"),
          "clock reads": ("clock_gettime",),
          "allocations": ("malloc", "calloc", "realloc", "posix_memalign", "aligned_alloc")}
+# This function of the node's monitor asks each possible descriptor, and valgrind takes the highest ones.
+SOCKET_PROBE = "measure_sockets"
 # Valgrind would count each byte of `rep movsb` and `rep stosb` as an instruction.
 TUNABLES = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ("movsb", "stosb"))
 
@@ -63,7 +65,7 @@ def output_of(*command: object) -> str:
 
 
 def read_profile(profile: str) -> Counter[str]:
-    """The totals of a profile with uncompressed names, without the work of count_copies.c."""
+    """The totals of a profile with uncompressed names, without count_copies.c and SOCKET_PROBE."""
     totals: Counter[str] = Counter()
     library = function = callee = ""
     is_call = False
@@ -81,14 +83,16 @@ def read_profile(profile: str) -> Counter[str]:
                 if callee in functions and function not in functions:
                     totals[column] += int(value.split()[0])
         elif line and line[0] in "0123456789+-*":
-            _, instructions, *_ = *line.split(), "0"
+            _, instructions, system_calls, *_ = *line.split(), "0", "0"
+            if is_call and callee == SOCKET_PROBE:
+                totals.subtract({"instructions": int(instructions), "system calls": int(system_calls)})
             if not is_call and "count_copies" not in library:
                 totals["instructions"] += int(instructions)
             is_call = False
     # Callgrind counts some system calls twice in the functions' own lines, but not in its summary.
     # Only under valgrind does reading the clock enter the kernel.
-    system_calls = int(re.findall(r"^summary: \d+ (\d+)", profile, re.M)[0])
-    totals["system calls"] = system_calls - totals["clock reads"]
+    summary = re.findall(r"^summary: \d+ (\d+)", profile, re.M)[0]
+    totals["system calls"] += int(summary) - totals["clock reads"]
     return totals
 
 
@@ -122,8 +126,7 @@ def counted_cluster(build: Path, nodes: int, workers: int) -> Cluster:
     folder = cluster.sandbox.directory
     library = compiled("count_copies", "-shared", "-fPIC", "-fno-builtin", "-Wl,-Bsymbolic", "-ldl")
     cluster.env["WARREN_WRAP"] = (
-        # The first limit makes the map of LMDB small enough for valgrind. Valgrind also takes the highest
-        # descriptors, and the node's monitor would probe every one below them.
+        # The first limit makes the map of LMDB small enough for valgrind, and the second shortens SOCKET_PROBE.
         f"prlimit --as={16 << 30} --nofile=1024 "
         f"env LD_PRELOAD={library} COPIES_DIR={folder} GLIBC_TUNABLES={TUNABLES} "
         "valgrind --tool=callgrind --collect-systime=yes --compress-strings=no "
