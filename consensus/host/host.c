@@ -386,7 +386,9 @@ static void peers_run(struct host *h)
 {
     list_each(i, &h->peers) {
         struct peer *p = list_entry(i, struct peer, link);
-        host_lane_serve(h, p);
+        if (p->lane.line.count > 0) {
+            host_lane_serve(h, p);
+        }
         if (p->fragment.group) {
             host_fragment_run(h, p);
         }

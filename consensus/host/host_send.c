@@ -183,7 +183,7 @@ static void send_peer(struct group *g, struct peer *p, uint32_t i, bool is_news_
         return;  // The reset that comes with the connection wakes us.
     }
     for (int n = 0; n < SEND_STEPS_MAX; n++) {
-        struct consensus_send s = {0};
+        struct consensus_send s;  // It is large, and mostly only its kind is set.
         g->ops->next_send(g->replica, i, &s);
         if (s.kind == SEND_NOTHING) {
             return;

@@ -249,7 +249,7 @@ static uint64_t resend_at(const struct peer *p, uint64_t now_ns)
 }
 
 // Does a live peer owe us an answer?
-static bool is_unanswered(const struct replica *r, uint32_t i)
+static inline bool is_unanswered(const struct replica *r, uint32_t i)
 {
     const struct peer *p = is_self(r, i) ? NULL : raft_peer(r, i);
     if (!p || p->retry_at == RAFT_NEVER || p->is_regressed || !raft_node_is_alive(r, i)) {

@@ -503,6 +503,11 @@ static void raft_status(const struct replica *r, struct consensus_status *out)
         .is_ready = r->role == ROLE_LEADER && r->applied >= r->lead->term_first,
         .is_amnesiac = r->is_amnesiac,
         .config = r->config,
+        // With every field named, the compiler need not clear the struct first.
+        .regressed_at = 0,
+        .regressed = 0,
+        .level_at = 0,
+        .lag = 0,
     };
     if (r->role == ROLE_LEADER) {
         status_of_peers(r, out);

@@ -382,7 +382,7 @@ static void check_lanes(struct queue_service *q, uint64_t now)
     }
 }
 
-void queue_service_timers(struct queue_service *q)
+bool queue_service_timers(struct queue_service *q)
 {
     host_forget_time(q->config.host);
     queue_clock_poll(q);
@@ -393,6 +393,8 @@ void queue_service_timers(struct queue_service *q)
     timer_heap_fire(&q->timers, now, on_leader_timer);
     timer_heap_fire(&q->retries, now, queue_link_due);
     queue_lanes_trim(&q->lanes, now);
+    return q->wants_turn || q->is_unfinished || is_overdue(q) || !list_is_empty(&q->full_queues) ||
+           host_share_due(q->config.host) != UINT64_MAX;
 }
 
 bool queue_service_work(struct queue_service *q)

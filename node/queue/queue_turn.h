@@ -6,7 +6,8 @@
 
 struct queue_service;
 
-// Acts on the clocks and deadlines. What it finds is served by the next queue_service_work.
-void queue_service_timers(struct queue_service *q);
+// Acts on the clocks and deadlines. What it finds is served by the next queue_service_work. Returns whether
+// commands may be waiting, so that this should run before host_turn as well as after it.
+bool queue_service_timers(struct queue_service *q);
 // Proposes, answers and delivers. Returns true if a host_turn must follow.
 bool queue_service_work(struct queue_service *q);

@@ -432,8 +432,9 @@ uint64_t node_worker_turn(void *ctx)
             queue_service_nodes_changed(w->queues);
         }
         events_turn(n->events, w->number);
-        queue_service_timers(w->queues);
-        queue_service_work(w->queues);
+        if (queue_service_timers(w->queues)) {
+            queue_service_work(w->queues);
+        }
         socket_pool_answer_early(w->sockets);
         next = earlier(next, broker_turn(w->broker));
         turn_doing("streams");

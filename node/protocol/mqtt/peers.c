@@ -200,7 +200,7 @@ static void probe_if_stalled(struct mqtt_service *s, uint32_t node)
         if (map_count(&p->probed) > 0 && map_remove(&p->probed, node)) {
             map_remove(&p->answering, node);
         }
-    } else if (node != s->shared->cluster.node_id && !map_get(&p->probed, node) && mqtt_routes_one_way(s)) {
+    } else if (!map_get(&p->probed, node) && mqtt_routes_one_way(s)) {
         struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FLUSH);
         b.head.token = ++p->tokens;
         if (send_to(s, node, 0, &b.head, span_str(""))) {
@@ -212,10 +212,13 @@ static void probe_if_stalled(struct mqtt_service *s, uint32_t node)
 static void greet_node(void *ctx, const struct broker_node *n)
 {
     struct mqtt_service *s = ctx;
+    if (n->node_id == s->shared->cluster.node_id) {
+        return;
+    }
     probe_if_stalled(s, n->node_id);
     if (queue_node_is_down(s->shared->queues, n->node_id)) {
         map_remove(&s->peers.greeted, n->node_id);
-    } else if (n->node_id != s->shared->cluster.node_id && !map_get(&s->peers.greeted, n->node_id)) {
+    } else if (!map_get(&s->peers.greeted, n->node_id)) {
         const struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_HELLO);
         if (send_to(s, n->node_id, 0, &b.head, span_str(""))) {
             map_put(&s->peers.greeted, n->node_id, s);
