@@ -165,7 +165,8 @@ struct carrier_link *carrier_link(struct carrier *c, uint32_t node);  // Creates
 // Returns NULL if there has been no traffic with the node.
 struct carrier_link *carrier_find_link(const struct carrier *c, uint32_t node);
 // Iterates over the links, from `after` = NULL until it returns NULL.
-static inline struct carrier_link *carrier_next_link(const struct carrier *c, const struct carrier_link *after)
+static inline struct carrier_link *carrier_next_link(const struct carrier *c,
+                                                     const struct carrier_link *after)
 {
     struct list *next = after == NULL ? c->all_links.next : after->in_carrier.next;
     return next == &c->all_links ? NULL : list_entry(next, struct carrier_link, in_carrier);

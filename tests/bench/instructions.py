@@ -122,11 +122,13 @@ class Node:
 
 
 def counted_cluster(build: Path, nodes: int, workers: int) -> Cluster:
-    cluster = Cluster(nodes, f"warren.workers = {workers}\n", {"WARREN_BUILD": str(build)})
+    # Under valgrind on a busy machine, the clients' node would seem slow and give up its leadership.
+    conf = f"warren.workers = {workers}\nwarren.step_back_when_slow = false\n"
+    cluster = Cluster(nodes, conf, {"WARREN_BUILD": str(build)})
     folder = cluster.sandbox.directory
     library = compiled("count_copies", "-shared", "-fPIC", "-fno-builtin", "-Wl,-Bsymbolic", "-ldl")
     cluster.env["WARREN_WRAP"] = (
-        # The first limit makes the map of LMDB small enough for valgrind, and the second shortens SOCKET_PROBE.
+        # The limits make the map of LMDB small enough for valgrind, and shorten SOCKET_PROBE.
         f"prlimit --as={16 << 30} --nofile=1024 "
         f"env LD_PRELOAD={library} COPIES_DIR={folder} GLIBC_TUNABLES={TUNABLES} "
         "valgrind --tool=callgrind --collect-systime=yes --compress-strings=no "
