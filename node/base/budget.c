@@ -142,18 +142,11 @@ static bool is_due(const struct budget *b, enum budget_kind kind)
     return !budget_line_is_empty(&b->accounts[kind].line) && !budget_is_spent(b, kind);
 }
 
-void budget_serve(struct budget *b, enum budget_kind kind)
-{
-    for (int i = 0; i < BUDGET_WAKES_MAX && is_due(b, kind); i++) {
-        budget_line_wake(&b->accounts[kind].line);
-    }
-}
-
 void budget_turn(struct budget *b)
 {
     for (enum budget_kind kind = 0; kind < BUDGET_KINDS; kind++) {
-        if (is_due(b, kind)) {
-            budget_serve(b, kind);
+        for (int i = 0; i < BUDGET_WAKES_MAX && is_due(b, kind); i++) {
+            budget_line_wake(&b->accounts[kind].line);
         }
     }
 }

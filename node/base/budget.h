@@ -144,9 +144,8 @@ static inline bool budget_is_waiting(const struct budget_waiter *w)
     return w->wake != NULL;
 }
 
-// Wakes an account's waiters while it is not spent. Releasing memory never calls anybody.
-void budget_serve(struct budget *b, enum budget_kind kind);
-// Serves all accounts. The worker calls it at the start of each turn, before its connections run.
+// Wakes each account's waiters while it is not spent. Releasing memory never calls anybody. The worker calls
+// this at the start of each turn, before its connections run.
 void budget_turn(struct budget *b);
 // Whether budget_turn would wake somebody. The worker asks last in each turn.
 bool budget_is_due(const struct budget *b);

@@ -415,7 +415,6 @@ bool queue_service_work(struct queue_service *q)
         turn_sessions(q);
         queue_turns_serve(q);
         turn_replicas(q, now);
-        budget_serve(q->config.budget, BUDGET_QUEUE_READS);
         queue_forward_retired_turn(q, now);
         queue_pairs_turn(q);
         queue_questions_turn(q, now);

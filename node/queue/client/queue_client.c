@@ -601,10 +601,6 @@ static bool may_use_lane(struct queue_session *s, enum queue_stream stream, size
     if (!is_flood && queue_lane_lets_pass(lane, s->pending[stream].bytes)) {
         return true;
     }
-    if (stream == QUEUE_STREAM_PUBLISH &&
-        !queue_lane_run_admits(lane, QUEUE_ITEM_COMMANDS, s->link->group, s->id, &s->waiter, queue_session_has_turn)) {
-        return false;
-    }
     const bool has_room = queue_lane_takes(lane, bytes, QUEUE_ITEM_COMMANDS, s->link->group, s->id);
     return queue_lane_admits(lane, has_room, &s->waiter, queue_session_has_turn);
 }

@@ -66,7 +66,8 @@ static bool is_under_way(const struct queue_session *s)
                                  s->sent[QUEUE_STREAM_CONTROL] == s->applied[QUEUE_STREAM_CONTROL];
     return (is_owed_nothing &&
             (budget_is_waiting(&s->waiter) || (s->state == SESSION_ATTACHED && queue_pair_holds(s)))) ||
-           (s->place.lane && queue_lane_is_sending(s->place.lane, s->link->group, s->id)) ||
+           (s->place.lane &&
+            queue_lane_is_sending(s->place.lane, QUEUE_ITEM_COMMANDS, s->link->group, s->id)) ||
            queue_lanes_receives(&s->service->lanes, s->link->group, s->id);
 }
 

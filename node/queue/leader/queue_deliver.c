@@ -10,8 +10,8 @@
 // a read a message. Where many have some it is not: they would hold it as long as they work on their messages. Deliveries
 // of a consumer never overtake one another.
 //
-// All reads are charged to BUDGET_QUEUE_READS, in whose line consumers wait when it is spent. While it is tight, only what
-// a turn has credit for is read, and nothing is kept beyond the turn. So consumers that are stuck cannot use it up.
+// All reads are charged to BUDGET_QUEUE_READS. While it is tight, only what a turn has credit for is read, and nothing is
+// kept beyond the turn. So the credit bounds them, and consumers that are stuck keep none.
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
@@ -75,7 +75,6 @@ static void cold_drop(struct queue_server_consumer *c)
 
 void queue_deliver_forget(struct queue_server_consumer *c)
 {
-    budget_leave(&c->read_wait);
     while (c->cold) {
         cold_drop(c);
     }
@@ -235,11 +234,6 @@ void queue_deliver_wake(struct queue_server_consumer *c)
     queue_replica_mark(c->server->replica);
 }
 
-static void on_room_to_read(struct budget_waiter *w)
-{
-    queue_deliver_wake(container_of(w, struct queue_server_consumer, read_wait));
-}
-
 // The payload of `index` out of what was read ahead. RC_MORE: it is not there, RC_PENDING: not read yet.
 static enum rc cold_get(struct queue_server_consumer *c, uint64_t index, struct span *payload, uint64_t *term)
 {
@@ -281,10 +275,7 @@ static enum rc fetch(struct queue_server_consumer *c, const struct queue_unsettl
             return RC_NOT_FOUND;
         }
     }
-    if (queue_service_now(r->service) < c->retry_at) {
-        return RC_PENDING;
-    }
-    if (budget_admits(r->service->config.budget, BUDGET_QUEUE_READS, &c->read_wait, on_room_to_read)) {
+    if (queue_service_now(r->service) >= c->retry_at) {
         cold_start_first(c, u->number - 1);
     }
     return RC_PENDING;
@@ -417,7 +408,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
             rc = rc == RC_COLD ? fetch(c, u, &payload, &e.term) : RC_NOT_FOUND;
         }
         if (rc == RC_PENDING) {
-            is_reading = c->cold || budget_is_waiting(&c->read_wait);
+            is_reading = c->cold != NULL;
             if (!is_reading) {
                 queue_deliver_mark(c);  // A failed read is tried again later.
             }
@@ -468,11 +459,10 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         close_item(v->lane, &item);
     }
     if (is_reading) {
-        queue_turn_wait(c, c->cold ? max_u64(c->cold->charged, bytes) : UINT64_MAX);
+        queue_turn_wait(c, max_u64(c->cold->charged, bytes));
     } else if (awaits_lane) {
         queue_turn_wait(c, UINT64_MAX);
     } else {
-        budget_leave(&c->read_wait);
         queue_turn_end(c);
     }
     queue_turn_offer(c, u ? u->number : 0, u ? bytes : 0);

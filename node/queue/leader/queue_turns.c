@@ -3,8 +3,8 @@
 //
 // The consumers of one receiving worker take turns at its credit. A turn is an eighth of the window and at
 // most the lane's burst, or one message. It lasts through a read from disk, so whatever is read for it is
-// sent as soon as the read ends. One session uses at most half of the window, which bounds what reaches a
-// connection after it has paused.
+// sent as soon as the read ends, and the credit also bounds what is being read. On this worker only such
+// turns use credit, because a delivery is passed on in the same call.
 //
 // A paused session on another worker is still sent a backlog that is small, up to QUEUE_QUIET_BYTES in one
 // pause. It would otherwise be resumed only behind all that the busy queues of its connection have sent.
@@ -31,7 +31,7 @@ static uint64_t turn_bytes(const struct queue_receiver *to)
 
 static bool has_room(const struct queue_receiver *to, enum queue_credit credit)
 {
-    return !to->lane || to->used[credit] < (credit == QUEUE_CREDIT_LARGE ? 2 : 1) * window_of(to);
+    return to->used[credit] < (credit == QUEUE_CREDIT_LARGE ? 2 : 1) * window_of(to);
 }
 
 static void give_back(struct queue_receiver *to, enum queue_credit credit, uint64_t bytes)
@@ -82,15 +82,6 @@ void queue_turn_offer(struct queue_server_consumer *c, uint64_t number, uint64_t
 
 // ---- turns ----
 
-static bool has_used_its_half(const struct queue_server *v)
-{
-    uint64_t unread = 0;
-    for (int i = 0; i < QUEUE_CREDITS; i++) {
-        unread += v->unread[i];
-    }
-    return unread >= window_of(v->receiver) / 2;
-}
-
 static void on_turn(struct budget_waiter *w)
 {
     struct queue_server_consumer *c = container_of(w, struct queue_server_consumer, turn.waiter);
@@ -103,10 +94,13 @@ static void on_turn(struct budget_waiter *w)
     }
 }
 
-// What follows a large message of its session travels behind it, and must not hold the credit of small ones.
+// The least credit with which a message may be sent.
 static enum queue_credit credit_for(const struct queue_server *v, uint64_t bytes, bool is_on_disk)
 {
-    if (bytes >= QUEUE_LARGE_DELIVERY_BYTES || v->unread[QUEUE_CREDIT_LARGE] >= QUEUE_LARGE_DELIVERY_BYTES) {
+    if (v->local && !is_on_disk) {
+        return QUEUE_CREDIT_MEMORY;
+    }
+    if (bytes >= QUEUE_LARGE_DELIVERY_BYTES) {
         return QUEUE_CREDIT_LARGE;
     }
     return is_on_disk ? QUEUE_CREDIT_DISK : QUEUE_CREDIT_MEMORY;
@@ -151,9 +145,10 @@ static bool begin_turn(struct queue_server_consumer *c, enum queue_credit credit
     if (is_paused && !passes_pause(v, backlog)) {
         return false;
     }
-    if (has_used_its_half(v)) {
-        v->awaits_grant = true;
-        return false;
+    // What follows a large message of its session travels behind it, and must not hold the credit of small
+    // ones.
+    if (v->unread[QUEUE_CREDIT_LARGE] >= QUEUE_LARGE_DELIVERY_BYTES) {
+        credit = QUEUE_CREDIT_LARGE;
     }
     if (c->turn.credit != credit) {
         budget_leave(&c->turn.waiter);
@@ -186,11 +181,8 @@ static bool lane_admits(struct queue_server_consumer *c, uint64_t number, uint64
     if (v->lane->node == v->lane->lanes->node) {
         return true;
     }
-    if (!queue_lane_run_admits(v->lane, QUEUE_ITEM_DELIVER, v->replica->group, v->id, &c->turn.lane_wait,
-                               on_lane)) {
-        return false;
-    }
-    if (is_last && queue_lane_lets_pass(v->lane, bytes)) {
+    if (is_last && !queue_lane_is_sending(v->lane, QUEUE_ITEM_DELIVER, v->replica->group, v->id) &&
+        queue_lane_lets_pass(v->lane, bytes)) {
         return true;
     }
     const bool fits = queue_lane_takes(v->lane, bytes, QUEUE_ITEM_DELIVER, v->replica->group, v->id);
@@ -216,7 +208,6 @@ bool queue_turn_allows(struct queue_server_consumer *c, uint64_t number, uint64_
 {
     struct queue_server *v = c->server;
     struct queue_turn *t = &c->turn;
-    const bool is_large = bytes >= QUEUE_LARGE_DELIVERY_BYTES;
     const bool is_accepted = t->offered == number && t->is_accepted;
     const bool was_granted = t->state == TURN_WAITING && bytes <= t->left;
     if (t->state == TURN_WAITING) {
@@ -229,10 +220,9 @@ bool queue_turn_allows(struct queue_server_consumer *c, uint64_t number, uint64_
     if (!v->local && !is_accepted && !was_granted && (t->offered == number || needs_offer(v, bytes))) {
         return false;
     }
-    const bool goes_on =
-        t->state == TURN_SENDING && t->left > 0 && (!is_large || t->credit == QUEUE_CREDIT_LARGE);
-    if (!goes_on &&
-        !begin_turn(c, credit_for(v, bytes, is_on_disk), is_accepted, backlog_from(c, number, bytes))) {
+    const enum queue_credit credit = credit_for(v, bytes, is_on_disk);
+    const bool goes_on = t->state == TURN_SENDING && t->left > 0 && credit <= t->credit;
+    if (!goes_on && !begin_turn(c, credit, is_accepted, backlog_from(c, number, bytes))) {
         return false;
     }
     t->left = max_u64(t->left, bytes);
@@ -300,7 +290,7 @@ void queue_turns_attach(struct queue_server *v)
         v->receiver = queue_grants_receiver(&v->replica->service->grants, v->id, v->lane);
     }
     queue_turns_detach(v);
-    v->is_paused = v->awaits_grant = false;
+    v->is_paused = false;
     v->quiet_bytes = 0;
     v->is_legacy = queue_legacy_is_needed(v);
     list_each(item, &v->consumers)
@@ -320,14 +310,6 @@ void queue_turns_spend(struct queue_server *v, enum queue_credit credit, uint64_
     }
 }
 
-// The first consumer may use all that the session has, so they take turns at being first.
-static void rotate_consumers(struct queue_server *v)
-{
-    if (!list_is_empty(&v->consumers)) {
-        list_add_tail(&v->consumers, list_pop(&v->consumers));
-    }
-}
-
 // Other queues may fill the connection again at once. Its next pause is then right behind this item, so the
 // consumers cannot wait for the replica's turn.
 void queue_server_pause(struct queue_server *v, bool is_paused)
@@ -337,7 +319,10 @@ void queue_server_pause(struct queue_server *v, bool is_paused)
         return;
     }
     v->quiet_bytes = 0;
-    rotate_consumers(v);
+    if (!list_is_empty(
+            &v->consumers)) {  // The first may fill the connection, so they take turns at being first.
+        list_add_tail(&v->consumers, list_pop(&v->consumers));
+    }
     list_each(item, &v->consumers)
     {
         struct queue_server_consumer *c = list_entry(item, struct queue_server_consumer, link);
@@ -356,11 +341,6 @@ static void take_grant(struct queue_server *v, const struct queue_grant_wire *w)
         const uint64_t bytes = min_u64(w->read_bytes[i], v->unread[i]);
         give_back(v->receiver, i, bytes);
         v->unread[i] -= bytes;
-    }
-    if (v->awaits_grant) {
-        v->awaits_grant = false;
-        rotate_consumers(v);
-        queue_deliver_mark_all(v);
     }
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The byte credit of deliveries (docs/internals/queue-sessions.md, "Credit"). Only for node/queue.
+// The byte credit of deliveries (docs/internals/delivery-flow-control.md). Only for node/queue.
 //
 // A worker that receives deliveries tells each worker that sends them how much memory it has. The sender
 // derives its credit from that, spends it before it reads or sends a message, and gets it back when the
@@ -28,7 +28,7 @@ enum {
     QUEUE_QUIET_BYTES = 64 << 10,
     QUEUE_FIRST_FREE_BYTES = 2 << 20,  // Until its first grant, a receiver is taken to have the least memory.
 };
-static_assert(QUEUE_GRANT_BYTES < QUEUE_WINDOW_MIN / 2, "a session that has used its half gets a grant");
+static_assert(QUEUE_GRANT_BYTES < QUEUE_WINDOW_MIN, "a sender that has used its credit gets a grant");
 
 // The credit that follows from a receiver's free memory.
 static inline uint64_t queue_window_for(uint64_t free_bytes)
@@ -40,7 +40,7 @@ static inline uint64_t queue_window_for(uint64_t free_bytes)
 
 // A worker to which this one delivers. It may be this one.
 struct queue_receiver {
-    struct queue_lane *lane;       // NULL for this worker, where consumers take turns and need no credit.
+    struct queue_lane *lane;       // NULL for this worker, where only reads from disk use credit.
     struct list awaited;           // In queue_grants.awaited while a line may have waiters.
     uint64_t free_bytes;           // As of its last grant.
     uint64_t used[QUEUE_CREDITS];  // By turns that wait, and by deliveries that it has not read.

@@ -10,7 +10,6 @@
 enum {
     BATCH_BYTES = LIMIT_FRAME_BYTES - 1024,  // Room for frame head and envelope.
     WAITING_BYTES_MAX = 2 << 20,  // A lane that has this much waiting takes no more.
-    RUN_BURSTS = 4,               // Messages wait while their session's run has so many left to send.
     FREE_BATCHES = 32,
     FREE_BYTES_MAX = 2 << 20,  // Of all batches that are kept for reuse.
 };
@@ -28,9 +27,6 @@ struct run {
     uint64_t group;
     struct queue_session_id session;
     bool is_up;
-    struct queue_lane *lane;
-    struct budget_line line;  // The session, or its consumers, while they wait for it to get shorter.
-    struct list awaited;      // In queue_lanes.awaited_runs while the line may have waiters.
 };
 
 struct letter {  // To another worker.
@@ -90,17 +86,9 @@ static int batch_describe(const struct carrier_packet *p, struct carrier_envelop
     return 2;
 }
 
-static void run_release_waiters(struct run *r)
-{
-    list_remove(&r->awaited);
-    queue_lane_adopt_waiters(r->lane, &r->line);
-}
-
 static void run_free(struct carrier_run *ended)
 {
-    struct run *r = container_of(ended, struct run, run);
-    run_release_waiters(r);
-    free(r);
+    free(container_of(ended, struct run, run));
 }
 
 static struct carrier *carrier_of_worker(struct carrier *c, uint32_t worker)
@@ -138,7 +126,6 @@ void queue_lanes_init(struct queue_lanes *l)
     list_init(&l->used);
     list_init(&l->free);
     list_init(&l->crowded);
-    list_init(&l->awaited_runs);
     l->free_count = 0;
     l->free_bytes = 0;
     l->trim_at = 0;
@@ -153,7 +140,7 @@ static void free_spare_batches(struct queue_lanes *l)
 
 void queue_lanes_deinit(struct queue_lanes *l)
 {
-    carrier_deinit(&l->carrier);  // Its runs refer to the lanes.
+    carrier_deinit(&l->carrier);
     uint32_t pos = 0;
     struct queue_lane *lane;
     while ((lane = map_next(&l->by_key, &pos, NULL, NULL)) != NULL) {
@@ -193,7 +180,7 @@ struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t 
         lane->worker = worker;
         list_init(&lane->crowded);
         budget_line_init(&lane->line);
-        budget_line_init(&lane->large_line);
+        budget_line_init(&lane->run_line);
         lane->link = carrier_link(&l->carrier, node);
         map_put(&l->by_key, key, lane);
     }
@@ -246,33 +233,14 @@ size_t queue_lane_burst(const struct queue_lane *lane)
     return lane->node == l->node ? NET_BURST_MAX : net_burst_bytes(l->net, lane->node, LANE_SESSION);
 }
 
-static bool run_is_long(const struct run *r)
+static bool run_is_long(const struct queue_lane *lane, const struct run *r)
 {
     size_t unsent = 0;
     list_each (item, &r->run.packets) {
         const struct carrier_packet *p = list_entry(item, struct carrier_packet, link);
         unsent += p->bytes - p->sent;
     }
-    return unsent >= RUN_BURSTS * queue_lane_burst(r->lane);
-}
-
-bool queue_lane_run_admits(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
-                           struct queue_session_id session, struct budget_waiter *w, budget_wake_fn *wake)
-{
-    const struct queue_item_wire item = {
-        .type = (uint8_t)type, .group = group, .counter = session.counter, .node = session.node};
-    struct run *r = run_of(lane, &item);
-    if (!r || (budget_line_is_empty(&r->line) && !run_is_long(r))) {
-        return true;
-    }
-    if (budget_is_waiting(w)) {
-        return false;
-    }
-    budget_leave(w);  // Its ticket is for another line.
-    if (list_is_empty(&r->awaited)) {
-        list_add_tail(&lane->lanes->awaited_runs, &r->awaited);
-    }
-    return budget_line_admits(&r->line, false, w, wake);
+    return unsent >= queue_lane_burst(lane);
 }
 
 // Only so much may wait, so that on a narrow link nothing waits for long.
@@ -291,21 +259,21 @@ bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_typ
     if (lane->link->is_blocked || lane->link->packet_bytes + lane->out.len >= limited_to_burst(lane, WAITING_BYTES_MAX)) {
         return false;
     }
-    if (lane->link->run_bytes < WAITING_BYTES_MAX) {
-        return true;
-    }
     const struct queue_item_wire w = {
         .type = (uint8_t)type, .group = group, .counter = session.counter, .node = session.node};
-    return bytes <= BATCH_BYTES / 2 && run_of(lane, &w) == NULL;
+    const struct run *own = run_of(lane, &w);
+    if (lane->link->run_bytes < WAITING_BYTES_MAX) {
+        return !own || !run_is_long(lane, own);
+    }
+    return !own && bytes <= BATCH_BYTES / 2;
 }
 
-bool queue_lane_is_sending(struct queue_lane *lane, uint64_t group, struct queue_session_id session)
+bool queue_lane_is_sending(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
+                           struct queue_session_id session)
 {
-    const struct queue_item_wire up = {.type = QUEUE_ITEM_COMMANDS,
-                                       .group = group,
-                                       .counter = session.counter,
-                                       .node = session.node};
-    return run_of(lane, &up) != NULL;
+    const struct queue_item_wire w = {
+        .type = (uint8_t)type, .group = group, .counter = session.counter, .node = session.node};
+    return run_of(lane, &w) != NULL;
 }
 
 // Moves the last item, which starts at `at`, out of the lane into a batch of its own.
@@ -324,9 +292,6 @@ static void run_start(struct queue_lane *lane, const struct queue_item_wire *w, 
     r->group = w->group;
     r->session = (struct queue_session_id){.incarnation = w->incarnation, .counter = w->counter, .node = w->node};
     r->is_up = w->type <= QUEUE_ITEM_UP_LAST;
-    r->lane = lane;
-    budget_line_init(&r->line);
-    list_init(&r->awaited);
     seal(lane, lane->out.len);  // Earlier items of the session must arrive first.
     carrier_run_start(lane->link, &r->run, &first->packet);
 }
@@ -479,12 +444,6 @@ void queue_lanes_flush(struct queue_lanes *l)
         hand_over(list_entry(list_pop(&l->used), struct queue_lane, used));
     }
     carrier_flush(&l->carrier, 0);
-    list_each (item, &l->awaited_runs) {
-        struct run *r = list_entry(item, struct run, awaited);
-        if (!run_is_long(r)) {
-            run_release_waiters(r);
-        }
-    }
 }
 
 bool queue_lanes_have_work(const struct queue_lanes *l)
@@ -505,6 +464,7 @@ void queue_lanes_reset(struct queue_lanes *l, uint32_t node)
     struct queue_lane *lane = map_get(&l->by_key, (uint64_t)node << 16);
     if (lane) {
         lane->out.len = 0;
+        lane->served_run_sent = 0;
     }
     carrier_reset(&l->carrier, node, 0);
     // Each worker says it, because each has a connection of its own, which can be replaced alone.

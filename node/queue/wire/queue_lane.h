@@ -29,7 +29,6 @@ struct queue_lanes {
     struct list used;       // The lanes in which an item was begun since the last flush.
     struct carrier carrier;
     struct list crowded;    // The lanes at which somebody waits, or has just waited.
-    struct list awaited_runs;  // The runs behind which messages wait.
     struct list free;       // Batches for reuse.
     uint32_t free_count;
     size_t free_bytes;
@@ -53,7 +52,8 @@ struct queue_lane {
     uint64_t heard_at;          // When a session that uses it last got an item.
     // queue_lane_line.c
     struct list crowded;
-    struct budget_line line, large_line;
+    struct budget_line line, run_line;   // Who waits for the batches to leave, and who for the runs.
+    uint64_t served_run_sent;            // link->run_sent when all of run_line last had its chance.
     const struct budget_waiter *served;  // The one that is being woken,
     struct budget_line *served_line;     // and where it has waited.
     size_t passed_bytes;
@@ -64,14 +64,11 @@ void queue_lanes_deinit(struct queue_lanes *l);
 struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t worker);
 // May an item of about that many bytes be added? What waits in batches and in runs is bounded apart, so that what is
 // small is not held up by the large items of others; only what would begin a run, or go behind its session's own, waits
-// for the runs. A lane that takes nothing is asked again when it is writable, and from time to time.
+// for the runs. It also waits while its session's own run has a burst left, because answers and acknowledgements
+// travel behind that. A lane that takes nothing is asked again when it is writable, and from time to time.
 bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_type type, uint64_t group,
                       struct queue_session_id session);
 size_t queue_lane_burst(const struct queue_lane *lane);  // What it carries in about 10 ms.
-// Whether so little of the session's deliveries or publishes is unsent that more may follow. Its answers or
-// acknowledgements travel behind them. If not, `w` waits for that, and then in the lane's line.
-bool queue_lane_run_admits(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
-                           struct queue_session_id session, struct budget_waiter *w, budget_wake_fn *wake);
 // An item: begin, append its body to lane->out, end.
 size_t queue_lane_begin(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
                         struct queue_session_id session, uint32_t attach);
@@ -80,8 +77,8 @@ void queue_lane_end(struct queue_lane *lane, size_t at);
 void queue_lane_end_shared(struct queue_lane *lane, size_t at, struct block *block, struct span tail);
 // Passes an item of another node on to another worker.
 void queue_lane_forward(struct queue_lane *lane, const struct queue_item *item);
-// Something large of the session's client side is still on its way into the net.
-bool queue_lane_is_sending(struct queue_lane *lane, uint64_t group, struct queue_session_id session);
+// Something large from that side of the session which sends items of this type is still on its way into the net.
+bool queue_lane_is_sending(struct queue_lane *lane, enum queue_item_type type, uint64_t group, struct queue_session_id session);
 void queue_lanes_flush(struct queue_lanes *l);
 // Frees the empty buffers, at most once in QUEUE_LANES_TRIM_NS. They would otherwise keep the size of the
 // largest burst.
@@ -99,12 +96,10 @@ void queue_lanes_reset(struct queue_lanes *l, uint32_t node);
 // Whether the caller may add an item now. `has_room` is what queue_lane_takes says of it. If not, `w` waits in line.
 // `wake` then adds items at once, for as long as this admits them.
 bool queue_lane_admits(struct queue_lane *lane, bool has_room, struct budget_waiter *w, budget_wake_fn *wake);
-// Moves the waiters of `from` to the end of the lane's line.
-void queue_lane_adopt_waiters(struct queue_lane *lane, struct budget_line *from);
 // Whether a sender has so little outstanding that it may send all of it without waiting.
 bool queue_lane_lets_pass(struct queue_lane *lane, uint64_t outstanding_bytes);
 void queue_lanes_serve(struct queue_lanes *l);            // Wakes those that wait, while there is room.
-bool queue_lanes_can_serve(const struct queue_lanes *l);  // Whether that would certainly wake somebody.
+bool queue_lanes_can_serve(const struct queue_lanes *l);  // Whether room has come since then.
 
 // queue_lane_in.c, for the carrier.
 bool queue_lanes_on_packet(struct carrier *c, const struct carrier_arrival *a);

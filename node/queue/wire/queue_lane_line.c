@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Taking turns at a full lane (queue_lane.h).
 //
-// A sender whose turn has come fills the lane and goes to the end of the line. Those that lack only room for
-// a large item have a line of their own, so that they do not hold up small items.
+// A sender whose turn has come fills the lane and goes to the end of the line. Those that lack only room in
+// the runs have a line of their own, so that they do not hold up small items.
 #include "node/queue/wire/queue_lane.h"
 
 enum {
@@ -21,15 +21,6 @@ static bool is_full(struct queue_lane *lane)
     return !takes(lane, 0);
 }
 
-static void join(struct queue_lane *lane, struct budget_line *line, struct budget_waiter *w,
-                 budget_wake_fn *wake)
-{
-    if (list_is_empty(&lane->crowded)) {
-        list_add_tail(&lane->lanes->crowded, &lane->crowded);
-    }
-    budget_line_admits(line, false, w, wake);
-}
-
 bool queue_lane_admits(struct queue_lane *lane, bool has_room, struct budget_waiter *w, budget_wake_fn *wake)
 {
     if (budget_is_waiting(w)) {
@@ -41,22 +32,14 @@ bool queue_lane_admits(struct queue_lane *lane, bool has_room, struct budget_wai
         lane->passed_bytes = 0;
         return true;
     }
-    struct budget_line *line = has_turn && !is_full(lane) ? &lane->large_line : &lane->line;
+    struct budget_line *line = has_turn && !is_full(lane) ? &lane->run_line : &lane->line;
     if (lane->served != w || line != lane->served_line) {
         budget_leave(w);  // It keeps its place only in the line that has woken it in vain.
     }
-    join(lane, line, w, wake);
-    return false;
-}
-
-void queue_lane_adopt_waiters(struct queue_lane *lane, struct budget_line *from)
-{
-    while (!budget_line_is_empty(from)) {
-        struct budget_waiter *w = list_entry(from->waiters.next, struct budget_waiter, link);
-        budget_wake_fn *wake = w->wake;
-        budget_leave(w);
-        join(lane, &lane->line, w, wake);
+    if (list_is_empty(&lane->crowded)) {
+        list_add_tail(&lane->lanes->crowded, &lane->crowded);
     }
+    return budget_line_admits(line, false, w, wake);
 }
 
 bool queue_lane_lets_pass(struct queue_lane *lane, uint64_t outstanding_bytes)
@@ -70,17 +53,25 @@ bool queue_lane_lets_pass(struct queue_lane *lane, uint64_t outstanding_bytes)
     return true;
 }
 
+// A waiter whose own run is still long is passed over, and keeps its place.
 static void serve(struct queue_lane *lane, struct budget_line *line)
 {
+    struct list passed;
+    list_init(&passed);
     lane->served_line = line;
     while (!budget_line_is_empty(line) && !is_full(lane)) {
         const struct budget_waiter *first = list_entry(line->waiters.next, struct budget_waiter, link);
-        if (first == lane->served) {
-            break;  // There is no room for what it has.
+        if (first != lane->served) {
+            lane->served = first;
+            budget_line_wake(line);
+        } else if (takes(lane, SIZE_MAX)) {
+            list_add_tail(&passed, list_pop(&line->waiters));
+        } else {
+            break;  // There is no room for anybody's run.
         }
-        lane->served = first;
-        budget_line_wake(line);
     }
+    list_splice(&passed, &line->waiters);
+    list_splice(&line->waiters, &passed);
     lane->served = NULL;
 }
 
@@ -89,9 +80,12 @@ void queue_lanes_serve(struct queue_lanes *l)
     list_each(item, &l->crowded)
     {
         struct queue_lane *lane = list_entry(item, struct queue_lane, crowded);
-        serve(lane, &lane->large_line);
+        serve(lane, &lane->run_line);
+        if (!is_full(lane)) {
+            lane->served_run_sent = lane->link->run_sent;
+        }
         serve(lane, &lane->line);
-        if (budget_line_is_empty(&lane->line) && budget_line_is_empty(&lane->large_line)) {
+        if (budget_line_is_empty(&lane->line) && budget_line_is_empty(&lane->run_line)) {
             list_remove(item);
         }
     }
@@ -105,7 +99,8 @@ bool queue_lanes_can_serve(const struct queue_lanes *l)
         if (!budget_line_is_empty(&lane->line) && !is_full(lane)) {
             return true;
         }
-        if (!budget_line_is_empty(&lane->large_line) && takes(lane, SIZE_MAX)) {
+        const bool has_moved = lane->link->run_sent != lane->served_run_sent;
+        if (!budget_line_is_empty(&lane->run_line) && has_moved && takes(lane, SIZE_MAX)) {
             return true;
         }
     }

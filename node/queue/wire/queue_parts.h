@@ -379,7 +379,6 @@ struct queue_server_consumer {
     struct list link;        // server->consumers.
     struct list dirty;       // leading->dirty_consumers.
     struct queue_turn turn;
-    struct budget_waiter read_wait;  // For BUDGET_QUEUE_READS.
     uint64_t cursor;         // Last number sent or skipped; UINT64_MAX: the client does not want this one.
     uint64_t before;         // Last number sent.
     uint64_t sent, taken;    // Bytes, since attach or resume (queue_legacy.h).
@@ -410,7 +409,6 @@ struct queue_server {
     bool is_expecting[QUEUE_STREAMS];  // EXPECT was sent and nothing came yet.
     bool is_paused;
     bool is_legacy;               // Its deliveries use no credit (queue_legacy.h).
-    bool awaits_grant;            // It has used its part of the receiver's credit.
     uint32_t quiet_bytes;         // Sent in spite of the present pause (queue_turns.c).
     struct queue_receiver *receiver;
     uint64_t unread[QUEUE_CREDITS];  // Bytes of deliveries in this attach that no grant has covered.

@@ -48,6 +48,7 @@ enum queue_item_type {
 };
 
 // Each kind of delivery has its own credit, so that none waits for a slow disk or behind large messages.
+// A turn at one kind may go on with messages of the kinds before it.
 enum queue_credit { QUEUE_CREDIT_MEMORY, QUEUE_CREDIT_DISK, QUEUE_CREDIT_LARGE, QUEUE_CREDITS };
 enum { QUEUE_ITEM_IS_FLOOD = 1 };  // A flag of COMMANDS: see queue_publish.is_flood.
 
