@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // One MQTT connection and its session, as the files of this folder see them. Owner thread: the worker's.
 //
-// A request that has to wait is a chain of steps. mqtt_wait names the next step, a callback calls
-// mqtt_resume, and the step runs in the next turn. No further packet is handled meanwhile. A client outlives
-// its socket until every callback has come and its session is stored.
+// A client outlives its socket until every callback has come and its session is stored.
 #pragma once
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/broker/vhosts.h"
 #include "node/connection/connection.h"
 #include "node/protocol/mqtt/service.h"
+#include "node/protocol/mqtt/steps.h"
 #include "node/session/admission.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
@@ -18,8 +17,6 @@
 #include <stdlib.h>
 
 enum { MQTT_SUBSCRIPTIONS_PER_TURN = 200 };  // That a client checks or restores when it connects.
-
-typedef void mqtt_step_fn(struct mqtt_client *c);
 
 // state.c has the allowed moves. Every state before MQTT_CLOSED may also move to that.
 enum mqtt_state {
@@ -34,15 +31,6 @@ enum mqtt_state {
     MQTT_STORING,     // It gives up the record, and publishes its will.
     MQTT_ENDED,       // It is freed once its socket and its consumers are gone.
     MQTT_STATES
-};
-
-// What the next step waits for.
-enum mqtt_wait {
-    MQTT_IDLE,      // There is no step, and packets are handled.
-    MQTT_READY,     // It runs in the next turn in which `saved` has reached `step_needs`.
-    MQTT_YIELDING,  // It runs in the next turn, and not in this one.
-    MQTT_ANSWER,    // mqtt_resume, which will come even if the client is closed.
-    MQTT_BLOCKED,   // mqtt_unblock, which may never come.
 };
 
 // Whether the connection has the record of its client id. session_state.c says which ones need it.
@@ -125,13 +113,6 @@ struct mqtt_client {
 
     // state.c
     enum mqtt_state state;
-    enum mqtt_wait wait;
-    mqtt_step_fn *step;
-    uint64_t step_needs;
-    enum rc rc;             // As given to mqtt_resume.
-    uint16_t code;          // The reply code of a broker's operation.
-    struct timer timer;     // It runs then, also without a socket.
-    struct list wait_link;  // In a list of the service, which lets it run when its wait is over.
 
     // connection.c and end.c
     uint64_t kept_charged;  // For its id, its will and its topic aliases.
@@ -233,6 +214,9 @@ struct mqtt_client {
     uint64_t last_direct;         // The number of the last message that reached a direct subscription.
     uint64_t waiting_direct;      // About how many such messages are in the output,
     uint64_t waiting_since_turn;  // and since when.
+
+    // The parts.
+    struct mqtt_steps steps;  // steps.c
 };
 
 struct mqtt_request {
@@ -323,31 +307,6 @@ static inline void mqtt_schedule(struct mqtt_client *c)
 {
     connection_wake(&c->conn);
 }
-void mqtt_schedule_at(struct mqtt_client *c, uint64_t at_ns);
-// Adds it to a list of the service, and takes it out of any other.
-void mqtt_wait_in(struct mqtt_client *c, struct list *list);
-void mqtt_schedule_some(struct list *waiting, uint32_t count_max);
-void mqtt_timers_turn(struct mqtt_service *s);
-
-// These five name the next step. There must be none yet.
-void mqtt_yield(struct mqtt_client *c, mqtt_step_fn *step);
-void mqtt_then(struct mqtt_client *c, mqtt_step_fn *step);
-void mqtt_then_if_saved(struct mqtt_client *c, mqtt_step_fn *step, uint64_t change);
-void mqtt_wait(struct mqtt_client *c, mqtt_step_fn *step);
-void mqtt_block(struct mqtt_client *c, mqtt_step_fn *step);
-void mqtt_resume(struct mqtt_client *c, enum rc rc);
-void mqtt_unblock(struct mqtt_client *c);  // Harmless if it is not blocked.
-// As session_must_wait. If it returns true, the step runs once the back end has answered.
-MUST_USE bool mqtt_must_wait(struct mqtt_client *c, mqtt_step_fn *step);
-// For a request. The step runs behind the gate, and `rc` is then that of gate_trouble.
-void mqtt_gate_then(struct mqtt_client *c, mqtt_step_fn *step);
-// The same before a change of the metadata: the step also sees the changes that nobody has answered.
-void mqtt_barrier_then(struct mqtt_client *c, mqtt_step_fn *step);
-broker_done_fn mqtt_broker_done;  // These four call mqtt_resume.
-meta_done_fn mqtt_meta_done;
-topology_done_fn mqtt_topology_done;             // For the call of its request,
-void mqtt_round_done(struct mqtt_round *round);  // and for its round.
-void mqtt_steps_run(struct mqtt_client *c);
 
 // ---- connection.c ----
 

@@ -91,7 +91,7 @@ void mqtt_request_free(struct mqtt_client *c)
 static size_t frame_size(struct connection *conn, struct span input)
 {
     struct mqtt_client *c = client_of(conn);
-    if (c->wait != MQTT_IDLE) {
+    if (mqtt_steps_state(&c->steps) != MQTT_IDLE) {
         connection_hold(conn);
         return 0;
     }
@@ -191,7 +191,7 @@ static void on_handled(struct connection *conn)
     if (c->state == MQTT_OPEN) {
         mqtt_publish_turn(c);
     }
-    if (!mqtt_is_closed(c) && c->wait != MQTT_IDLE) {
+    if (!mqtt_is_closed(c) && mqtt_steps_state(&c->steps) != MQTT_IDLE) {
         connection_hold(conn);
     }
 }
@@ -266,7 +266,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     struct mqtt_client *c = mem_zalloc(sizeof(*c));
     c->service = s;
     c->serial = MQTT_WILL_SERIAL;
-    list_init(&c->wait_link);
+    mqtt_steps_init(c);
     list_init(&c->fanout_link);
     list_init(&c->subscriptions);
     list_init(&c->unsent);

@@ -92,7 +92,7 @@ void mqtt_release(struct mqtt_client *c)
 
 static bool is_drained(struct mqtt_client *c)
 {
-    if (c->wait == MQTT_ANSWER) {
+    if (mqtt_steps_state(&c->steps) == MQTT_ANSWER) {
         if (c->request) {
             c->request->call.awaits_nodes = false;
         }
@@ -132,8 +132,7 @@ static void client_free(struct mqtt_client *c)
     map_deinit(&c->own_aliases);
     connection_deinit(&c->conn);
     session_deinit(&c->session);
-    timer_cancel(&c->service->timers, &c->timer);
-    list_remove(&c->wait_link);
+    mqtt_steps_deinit(c);
     budget_release(c->service->shared->budget, BUDGET_MQTT, c->kept_charged);
     buf_deinit(&c->will);
     free(c->id);

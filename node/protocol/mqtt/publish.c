@@ -603,7 +603,7 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
         return true;
     }
     // An auth back end needs no majority and has its own deadline, and a rate may take any time.
-    if (c->wait != MQTT_BLOCKED && !(c->conn.pauses & PAUSE_RATE)) {
+    if (mqtt_steps_state(&c->steps) != MQTT_BLOCKED && !(c->conn.pauses & PAUSE_RATE)) {
         c->held_since_ns = held_since_ns != 0 ? held_since_ns : mqtt_now_ns(c->service);
     }
     return false;

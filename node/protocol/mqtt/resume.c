@@ -5,7 +5,7 @@
 
 static void after_binding(struct mqtt_client *c)
 {
-    if (c->rc != RC_OK) {
+    if (mqtt_steps_result(&c->steps) != RC_OK) {
         mqtt_close(c, MQTT_UNAVAILABLE, "a subscription cannot be bound again");
     } else if (mqtt_filter_is_shared(c->request->terms.filter) || !mqtt_unbind_stale(c, after_binding)) {
         mqtt_subscriptions_resume(c);

@@ -17,7 +17,7 @@ struct mqtt_retained {
     uint32_t deletions;      // Those of it that have no answer yet.
     uint64_t deliveries;     // Counts those to lasting sessions, for their fingerprints.
     uint64_t writing_bytes;  // Of this worker's clients.
-    struct list waiting;     // mqtt_client.wait_link: they wait for one of those writes to end.
+    struct list waiting;     // mqtt_client.steps.link: they wait for one of those writes to end.
     uint64_t scan_steps;     // What the scans of all clients have taken in this turn,
     struct list deferred;    // and those that go on in a later one, in their order (retained_send.c).
 };

@@ -125,7 +125,7 @@ static void on_written(void *ctx, const struct meta_result *result)
 // After a conflict the messages are stored again, unless a later connection has closed this one.
 static void after_writing(struct mqtt_client *c)
 {
-    if (c->rc != RC_OK && !mqtt_is_conflict(c->rc)) {
+    if (mqtt_steps_result(&c->steps) != RC_OK && !mqtt_is_conflict(mqtt_steps_result(&c->steps))) {
         mqtt_close(c, MQTT_FAILED, "a retained message cannot be stored");
     }
 }

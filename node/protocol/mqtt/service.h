@@ -61,7 +61,7 @@ struct mqtt_paced {
 struct mqtt_lease {
     uint64_t until_ns, asked_at_ns;
     struct gate_wait at_gate;
-    struct list waiting;  // mqtt_client.wait_link
+    struct list waiting;  // mqtt_client.steps.link
     bool was_late;        // The last ticket has passed after its time.
     bool needs_barrier;   // The next ticket, or the one that waits, is of gate_enter_by_barrier.
 };
@@ -69,7 +69,7 @@ struct mqtt_lease {
 struct mqtt_wills {
     struct map by_key;     // The key of a session -> a chain of the wills that are being published.
     struct list routed;    // Those that wait for confirms, oldest first.
-    struct list alarmed;   // mqtt_client.wait_link: closed clients whose wills wait for the end of an alarm.
+    struct list alarmed;   // mqtt_client.steps.link: closed clients whose wills wait for the end of an alarm.
     uint64_t alarm_bytes;  // Of those that could not wait for the end of the present one.
     struct list over_quota;  // Like `alarmed`, for those whose vhost is over its quota.
     uint64_t quota_bytes;    // Like `alarm_bytes`, since the quotas last changed.
@@ -88,10 +88,10 @@ struct mqtt_service {
     enum metrics_protocol metrics[MQTT_VERSIONS];  // From 3.1 on.
     uint64_t turns;
     struct map clients;            // The key of a session -> a chain of clients, by mqtt_client.same_key.
-    struct timer_heap timers;      // mqtt_client.timer
+    struct timer_heap timers;      // mqtt_client.steps.timer
     uint32_t ending_clients;       // They are closed, and have not reached MQTT_ENDED.
     bool is_stopping;              // The node is, so it leaves stored wills to others.
-    struct list awaiting_command;  // mqtt_client.wait_link: until the worker has seen `record_index`.
+    struct list awaiting_command;  // mqtt_client.steps.link: until the worker has seen `record_index`.
     struct mqtt_lease lease;
     struct mqtt_wills wills;
     struct map unchecked;  // The key of a session -> its vhost's name (old_bindings.c).

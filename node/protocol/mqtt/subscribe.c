@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // SUBSCRIBE and UNSUBSCRIBE. Their filters are handled one after the other, because each may need a queue and
 // a binding. SUBACK is sent once the session is stored and every node routes to the new subscriptions.
-#include "node/base/reply_code.h"
 #include "node/broker/policies/policies.h"
 #include "node/protocol/mqtt/outbox.h"
 
@@ -133,7 +132,7 @@ static bool is_allowed(struct mqtt_client *c, mqtt_step_fn *step)
 
 static void answer_failure(struct mqtt_client *c)
 {
-    answer_filter(c, c->code == REPLY_ACCESS_REFUSED ? MQTT_NOT_AUTHORIZED : MQTT_FAILED);
+    answer_filter(c, mqtt_steps_were_denied(&c->steps) ? MQTT_NOT_AUTHORIZED : MQTT_FAILED);
 }
 
 static void answer_success(struct mqtt_client *c)
@@ -142,10 +141,21 @@ static void answer_success(struct mqtt_client *c)
     answer_filter(c, r->packet.type == MQTT_SUBSCRIBE ? r->terms.options & MQTT_OPTION_QOS : MQTT_SUCCESS);
 }
 
+static void unbind_next(struct mqtt_client *c);
+
 // A binding that stays only brings messages that are dropped, so a failure here does not fail the request.
+static void after_unbinding(struct mqtt_client *c)
+{
+    if (mqtt_steps_result(&c->steps) == RC_OK) {
+        unbind_next(c);
+    } else {
+        answer_success(c);
+    }
+}
+
 static void unbind_next(struct mqtt_client *c)
 {
-    if (c->rc != RC_OK || !mqtt_unbind_stale(c, unbind_next)) {
+    if (!mqtt_unbind_stale(c, after_unbinding)) {
         answer_success(c);
     }
 }
@@ -153,7 +163,6 @@ static void unbind_next(struct mqtt_client *c)
 // The stored session changes before a binding goes, so that it never has a subscription without a binding.
 static void unbind_and_answer(struct mqtt_client *c)
 {
-    c->rc = RC_OK;
     if (!mqtt_filter_is_shared(c->request->terms.filter) && mqtt_has_stale_binding(c)) {
         mqtt_session_save_then(c, unbind_next);
     } else {
@@ -191,21 +200,21 @@ static void give_up_joining(struct mqtt_client *c, bool is_queue_gone)
 }
 
 // Returns false if it has given up.
-static bool is_still_joining(struct mqtt_client *c)
+static bool is_still_joining(struct mqtt_client *c, enum rc rc)
 {
     const struct subscription *consumer = &c->request->joining->source->consumer;
     const struct broker_queue *q = mqtt_queue_of(c, &c->request->terms);
     const bool is_queue_gone = consumer->is_lost || !q || q->target->group != consumer->group;
-    const bool has_failed = is_queue_gone || c->rc != RC_OK;
+    const bool has_failed = is_queue_gone || rc != RC_OK;
     if (has_failed) {
-        give_up_joining(c, is_queue_gone || c->rc == RC_NOT_FOUND);
+        give_up_joining(c, is_queue_gone || rc == RC_NOT_FOUND);
     }
     return !has_failed;
 }
 
 static void join_after_binding(struct mqtt_client *c)
 {
-    if (is_still_joining(c)) {
+    if (is_still_joining(c, mqtt_steps_result(&c->steps))) {
         struct mqtt_subscription *sub = c->request->joining;
         c->request->joining = NULL;
         mqtt_session_needs_record(c);
@@ -215,15 +224,14 @@ static void join_after_binding(struct mqtt_client *c)
 
 static void join_after_writing(struct mqtt_client *c)
 {
-    if (is_still_joining(c)) {
+    if (is_still_joining(c, mqtt_steps_result(&c->steps))) {
         mqtt_bind(c, join_after_binding);
     }
 }
 
 static void join_after_starting(struct mqtt_client *c)
 {
-    c->rc = RC_OK;
-    if (is_still_joining(c)) {
+    if (is_still_joining(c, RC_OK)) {
         mqtt_wait(c, join_after_writing);
         mqtt_store_join(c->service, c->session.vhost_name, c->request->terms.filter, mqtt_meta_done, c);
     }
@@ -245,13 +253,9 @@ static void join(struct mqtt_client *c)
 
 // ---- one filter ----
 
-static void after_binding(struct mqtt_client *c)
+static void use_binding(struct mqtt_client *c)
 {
-    if (c->rc != RC_OK) {
-        answer_failure(c);
-        return;
-    }
-    if (!is_allowed(c, after_binding)) {
+    if (!is_allowed(c, use_binding)) {
         return;
     }
     const struct mqtt_terms *t = &c->request->terms;
@@ -268,10 +272,19 @@ static void after_binding(struct mqtt_client *c)
     answer_filter(c, MQTT_FAILED);
 }
 
+static void after_binding(struct mqtt_client *c)
+{
+    if (mqtt_steps_result(&c->steps) == RC_OK) {
+        use_binding(c);
+    } else {
+        answer_failure(c);
+    }
+}
+
 static void after_moving(struct mqtt_client *c)
 {
     const struct mqtt_request *r = c->request;
-    if (c->rc != RC_OK) {
+    if (mqtt_steps_result(&c->steps) != RC_OK) {
         struct mqtt_subscription *sub = mqtt_subscription_find(c, r->terms.filter);
         sub->terms = r->former;
         sub->terms.flags |= MQTT_HAS_MOVED;  // The command may take effect all the same.
@@ -289,17 +302,11 @@ static void add_binding(struct mqtt_client *c)
     mqtt_bind(c, after_binding);
 }
 
-static void leave_direct(struct mqtt_client *c)
-{
-    c->rc = RC_OK;
-    after_binding(c);
-}
-
 // The subscription stays direct until the messages have come that were routed without its binding.
 static void after_binding_direct(struct mqtt_client *c)
 {
-    if (c->rc == RC_OK) {
-        mqtt_backlogs_close_then(c, leave_direct);
+    if (mqtt_steps_result(&c->steps) == RC_OK) {
+        mqtt_backlogs_close_then(c, use_binding);
     } else {
         answer_failure(c);
     }
@@ -361,7 +368,8 @@ static void use_no_queue(struct mqtt_client *c, struct mqtt_subscription *known)
 // A declaration also fails if another member has just made the shared queue with other arguments.
 static void after_declaring(struct mqtt_client *c)
 {
-    if (mqtt_queue_of(c, &c->request->terms) || (c->rc == RC_OK && session_vhost(&c->session))) {
+    if (mqtt_queue_of(c, &c->request->terms) ||
+        (mqtt_steps_result(&c->steps) == RC_OK && session_vhost(&c->session))) {
         use_queue(c);
     } else {
         answer_failure(c);
@@ -457,7 +465,8 @@ static void save_and_answer(struct mqtt_client *c)
 
 static void after_gate(struct mqtt_client *c)
 {
-    const bool must_be_stored = mqtt_retained_begin(c, c->rc == RC_OK && !c->request->round.is_incomplete);
+    const bool must_be_stored =
+        mqtt_retained_begin(c, mqtt_steps_result(&c->steps) == RC_OK && !c->request->round.is_incomplete);
     mqtt_backlogs_close_then(c, must_be_stored ? save_and_answer : answer);
 }
 

@@ -150,7 +150,7 @@ static bool check_earlier(struct mqtt_client *c, const struct earlier *e, mqtt_s
     if (may_take_over(c, e, step)) {
         return true;
     }
-    if (c->wait != MQTT_YIELDING && !mqtt_must_wait(c, step)) {
+    if (mqtt_steps_state(&c->steps) != MQTT_YIELDING && !mqtt_must_wait(c, step)) {
         mqtt_close(c, MQTT_NOT_AUTHORIZED,
                    "the user may not have the queues or subscriptions of its client id");
     }
@@ -214,17 +214,17 @@ static bool can_write_later(const struct mqtt_client *c)
 
 static void after_writing(struct mqtt_client *c)
 {
-    if (mqtt_is_conflict(c->rc)) {
+    if (mqtt_is_conflict(mqtt_steps_result(&c->steps))) {
         mqtt_move(c, MQTT_CLAIMING);
         begin(c);
-    } else if (c->rc == RC_OK) {
+    } else if (mqtt_steps_result(&c->steps) == RC_OK) {
         c->ownership = c->ownership == MQTT_WANTS_RECORD ? MQTT_HAS_RECORD : MQTT_NEEDS_NO_RECORD;
         await_wills(c);
     } else if (can_write_later(c)) {
         c->ownership = MQTT_WANTS_RECORD;
         await_wills(c);
     } else {
-        mqtt_close(c, MQTT_UNAVAILABLE, meta_result_text(c->rc));
+        mqtt_close(c, MQTT_UNAVAILABLE, meta_result_text(mqtt_steps_result(&c->steps)));
     }
 }
 
@@ -320,7 +320,8 @@ static bool must_wait_for_owner(const struct mqtt_client *c, const struct earlie
 
 static void after_node_wait(struct mqtt_client *c)
 {
-    c->request->call.awaits_nodes = c->rc == RC_OK;  // After the deadline the client is refused.
+    c->request->call.awaits_nodes =
+        mqtt_steps_result(&c->steps) == RC_OK;  // After the deadline the client is refused.
     connection_set_timeout(&c->conn, c->session.handshake_ms);
     begin(c);
 }
@@ -385,7 +386,7 @@ static bool is_behind(const struct mqtt_client *c)
 
 static void after_gate(struct mqtt_client *c)
 {
-    c->request->has_majority = c->rc == RC_OK;
+    c->request->has_majority = mqtt_steps_result(&c->steps) == RC_OK;
     begin(c);
 }
 

@@ -154,7 +154,7 @@ static bool has_seen_awaited_command(const struct mqtt_service *s)
     if (list_is_empty(&s->awaiting_command)) {
         return false;
     }
-    const struct mqtt_client *first = list_entry(s->awaiting_command.next, struct mqtt_client, wait_link);
+    const struct mqtt_client *first = mqtt_first_waiting(&s->awaiting_command);
     return metastore_seen(s->metastore, s->shared->cluster.worker) >= first->record_index;
 }
 
