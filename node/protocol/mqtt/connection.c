@@ -265,7 +265,6 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     struct mqtt_service *s = service;
     struct mqtt_client *c = mem_zalloc(sizeof(*c));
     c->service = s;
-    c->serial = MQTT_WILL_SERIAL;
     mqtt_steps_init(c);
     list_init(&c->fanout_link);
     list_init(&c->subscriptions);
@@ -275,7 +274,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     list_init(&c->fences);
     list_init(&c->flights);
     list_init(&c->flights_by_age);
-    map_init_u64(&c->receipts);
+    mqtt_publish_init(c);
     map_init_u64(&c->sources);
     map_init_bytes(&c->own_aliases);
     map_init_u64(&c->flights_by_id);

@@ -98,7 +98,7 @@ static bool is_drained(struct mqtt_client *c)
         }
         return false;
     }
-    if (c->ending_sources == 0 && (!c->publisher || publisher_unconfirmed(c->publisher) == 0)) {
+    if (c->ending_sources == 0 && mqtt_publish_unconfirmed(&c->publishing) == 0) {
         return true;
     }
     const struct broker_vhost *v = broker_vhost_find(c->service->shared->broker, c->session.vhost_name);
@@ -145,10 +145,7 @@ void mqtt_end_turn(struct mqtt_client *c)
         mqtt_release(c);
     }
     if (c->state == MQTT_DRAINING && is_drained(c)) {
-        if (c->publisher) {
-            publisher_destroy(c->publisher);
-            c->publisher = NULL;
-        }
+        mqtt_publish_end(c);
         topology_release(NULL, &c->session, NULL);
         mqtt_move(c, MQTT_STORING);
     }

@@ -2,7 +2,6 @@
 // An MQTT connection as the session service sees it: listings, closing, and changes of permissions and
 // alarms.
 #include "node/protocol/mqtt/client.h"
-#include "node/session/offer.h"
 
 static struct mqtt_client *client_of(const struct session *session)
 {
@@ -12,11 +11,11 @@ static struct mqtt_client *client_of(const struct session *session)
 static void describe(const struct session *session, struct session_details *out)
 {
     struct mqtt_client *c = client_of(session);
-    out->state = mqtt_is_closed(c)                 ? "closing"
-                 : c->state != MQTT_OPEN           ? "starting"
-                 : c->conn.pauses & PAUSE_ALARM    ? "blocked"
-                 : publisher_is_full(c->publisher) ? "flow"
-                                                   : "running";
+    out->state = mqtt_is_closed(c)                      ? "closing"
+                 : c->state != MQTT_OPEN                ? "starting"
+                 : c->conn.pauses & PAUSE_ALARM         ? "blocked"
+                 : mqtt_publish_is_full(&c->publishing) ? "flow"
+                                                        : "running";
     out->heartbeat_s = c->keep_alive_s;
     out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];
     out->send_oct = session->bytes.totals[HISTORY_SENT];

@@ -38,17 +38,18 @@ struct ack {
 
 static struct ack *acks_begin(const struct mqtt_client *c)
 {
-    return c->acks.ptr ? (struct ack *)(c->acks.ptr + c->acks_pos) : NULL;
+    const struct mqtt_publishing *own = &c->publishing;
+    return own->acks.ptr ? (struct ack *)(own->acks.ptr + own->acks_pos) : NULL;
 }
 
 static size_t acks_count(const struct mqtt_client *c)
 {
-    return (c->acks.len - c->acks_pos) / sizeof(struct ack);
+    return (c->publishing.acks.len - c->publishing.acks_pos) / sizeof(struct ack);
 }
 
 static void ack_add(struct mqtt_client *c, struct ack ack)
 {
-    buf_bytes(&c->acks, &ack, sizeof(ack));
+    buf_bytes(&c->publishing.acks, &ack, sizeof(ack));
 }
 
 static bool is_unconfirmed(const struct mqtt_client *c, uint16_t id)
@@ -77,6 +78,7 @@ bool mqtt_has_unconfirmed_receipt(const struct mqtt_client *c)
 // refused message gets no acknowledgement, and mqtt_publish_turn closes the connection.
 void mqtt_acks_send(struct mqtt_client *c)
 {
+    struct mqtt_publishing *own = &c->publishing;
     for (const struct ack *a;
          acks_count(c) > 0 && (a = acks_begin(c))->number == 0 && a->change <= c->saved;) {
         if (c->state == MQTT_OPEN &&
@@ -84,12 +86,12 @@ void mqtt_acks_send(struct mqtt_client *c)
             mqtt_put_ack(&c->conn.out, c->version, a->type, a->id, a->reason);
             mqtt_replied(c);
         }
-        c->acks_pos += sizeof(*a);
+        own->acks_pos += sizeof(*a);
     }
-    if (c->acks_pos > 0 && c->acks_pos >= c->acks.len / 2) {
-        buf_consume(&c->acks, c->acks_pos);
-        c->acks_pos = 0;
-        buf_shrink(&c->acks, 0);
+    if (own->acks_pos > 0 && own->acks_pos >= own->acks.len / 2) {
+        buf_consume(&own->acks, own->acks_pos);
+        own->acks_pos = 0;
+        buf_shrink(&own->acks, 0);
     }
 }
 
@@ -97,17 +99,18 @@ void mqtt_acks_send(struct mqtt_client *c)
 
 static struct receipt *receipt_add(struct mqtt_client *c, uint16_t packet_id)
 {
+    struct mqtt_publishing *own = &c->publishing;
     struct receipt *r = mem_alloc(sizeof(*r));
-    *r = (struct receipt){.packet_id = packet_id, .id = {c->nonce, ++c->serial}};
-    free(map_get(&c->receipts, packet_id));
-    map_put(&c->receipts, packet_id, r);
+    *r = (struct receipt){.packet_id = packet_id, .id = {c->nonce, ++own->serial}};
+    free(map_get(&own->receipts, packet_id));
+    map_put(&own->receipts, packet_id, r);
     return r;
 }
 
 // Returns the change that must be stored before the client may use the packet id again.
 static uint64_t receipt_remove(struct mqtt_client *c, uint16_t packet_id)
 {
-    struct receipt *r = map_remove(&c->receipts, packet_id);
+    struct receipt *r = map_remove(&c->publishing.receipts, packet_id);
     free(r);
     return r ? mqtt_session_changed(c) : c->changes;
 }
@@ -116,11 +119,11 @@ static uint64_t receipt_remove(struct mqtt_client *c, uint16_t packet_id)
 static void receipts_add_ahead(struct mqtt_client *c, struct span input, uint64_t change)
 {
     struct mqtt_packet p;
-    for (size_t size; map_count(&c->receipts) < MQTT_RECEIVE_MAX_OWN &&
+    for (size_t size; map_count(&c->publishing.receipts) < MQTT_RECEIVE_MAX_OWN &&
                       mqtt_packet_size(input, &size) == RC_OK && size <= input.len;
          input = span_of(input.ptr + size, input.len - size)) {
         if (mqtt_packet_decode(span_of(input.ptr, size), c->version, &p) != MQTT_SUCCESS ||
-            p.publish.qos != 2 || p.type != MQTT_PUBLISH || map_get(&c->receipts, p.publish.id)) {
+            p.publish.qos != 2 || p.type != MQTT_PUBLISH || map_get(&c->publishing.receipts, p.publish.id)) {
             return;
         }
         receipt_add(c, p.publish.id)->change = change;
@@ -130,7 +133,7 @@ static void receipts_add_ahead(struct mqtt_client *c, struct span input, uint64_
 void mqtt_receipts_put(const struct mqtt_client *c, struct buf *to)
 {
     uint32_t pos = 0;
-    for (const struct receipt *r; (r = map_next(&c->receipts, &pos, NULL, NULL));) {
+    for (const struct receipt *r; (r = map_next(&c->publishing.receipts, &pos, NULL, NULL));) {
         buf_u16(to, r->packet_id);
         buf_u8(to, r->is_routed);
         buf_u64(to, r->id.connection);
@@ -205,7 +208,7 @@ bool mqtt_handle_pubrel(struct mqtt_client *c, uint16_t id)
     if (!has_room_for_ack(c)) {
         return false;
     }
-    const uint8_t reason = map_get(&c->receipts, id) ? MQTT_SUCCESS : MQTT_ID_NOT_FOUND;
+    const uint8_t reason = map_get(&c->publishing.receipts, id) ? MQTT_SUCCESS : MQTT_ID_NOT_FOUND;
     ack_add(c,
             (struct ack){.change = receipt_remove(c, id), .id = id, .type = MQTT_PUBCOMP, .reason = reason});
     return true;
@@ -256,6 +259,7 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
 {
     (void)is_multiple;
     struct mqtt_client *c = ctx;
+    struct mqtt_publishing *own = &c->publishing;
     if (mqtt_is_closed(c) || (c->conn.pauses & PAUSE_HELD)) {
         mqtt_schedule(c);
     }
@@ -265,7 +269,7 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
     }
     a->number = 0;
     a->reason = is_rejected && a->reason != MQTT_QUOTA_EXCEEDED ? MQTT_NOT_ACCEPTED : a->reason;
-    struct receipt *receipt = a->type == MQTT_PUBREC ? map_get(&c->receipts, a->id) : NULL;
+    struct receipt *receipt = a->type == MQTT_PUBREC ? map_get(&own->receipts, a->id) : NULL;
     // A client that does not learn of the refusal repeats the message, which then needs its message id.
     if (receipt && is_rejected && c->version == MQTT_5 && c->state == MQTT_OPEN) {
         a->change = receipt_remove(c, a->id);
@@ -273,14 +277,14 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
         receipt->is_routed = !is_rejected;
     }
     if (is_rejected && c->version != MQTT_5) {
-        c->untold_refusal = a->reason;
+        own->untold_refusal = a->reason;
     }
     mqtt_acks_send(c);
-    if (c->untold_refusal == MQTT_SUCCESS) {
+    if (own->untold_refusal == MQTT_SUCCESS) {
         return;
     }
     mqtt_schedule(c);
-    if (c->publisher && (publisher_is_cut_off(c->publisher) || !mqtt_has_majority(c->service))) {
+    if (own->publisher && (publisher_is_cut_off(own->publisher) || !mqtt_has_majority(c->service))) {
         close_as_cut_off(c);  // Its other messages may not be answered either.
     }
 }
@@ -293,19 +297,30 @@ static void on_full(void *ctx, bool is_full)
 
 static struct publisher *publisher_of(struct mqtt_client *c)
 {
-    if (!c->publisher) {
-        c->publisher = publisher_create(c->service->sessions,
-                                        &(struct publisher_config){.vhost = c->session.vhost_name,
-                                                                   .user = session_caller(&c->session),
-                                                                   .session = &c->session,
-                                                                   .protocol = c->metrics,
-                                                                   .confirmed = on_confirmed,
-                                                                   .refused = on_refused,
-                                                                   .has_checked_keys = true,
-                                                                   .full = on_full,
-                                                                   .ctx = c});
+    struct mqtt_publishing *own = &c->publishing;
+    if (!own->publisher) {
+        own->publisher = publisher_create(c->service->sessions,
+                                          &(struct publisher_config){.vhost = c->session.vhost_name,
+                                                                     .user = session_caller(&c->session),
+                                                                     .session = &c->session,
+                                                                     .protocol = c->metrics,
+                                                                     .confirmed = on_confirmed,
+                                                                     .refused = on_refused,
+                                                                     .has_checked_keys = true,
+                                                                     .full = on_full,
+                                                                     .ctx = c});
     }
-    return c->publisher;
+    return own->publisher;
+}
+
+uint64_t mqtt_publish_unconfirmed(const struct mqtt_publishing *p)
+{
+    return p->publisher ? publisher_unconfirmed(p->publisher) : 0;
+}
+
+bool mqtt_publish_is_full(const struct mqtt_publishing *p)
+{
+    return publisher_is_full(p->publisher);
 }
 
 static void acknowledge(struct mqtt_client *c, const struct mqtt_publish *p, uint64_t number,
@@ -329,16 +344,17 @@ static void after_answer(struct mqtt_client *c)
 // Returns false if the message waits for the answer of an authorization back end.
 static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
 {
+    struct mqtt_publishing *own = &c->publishing;
     struct mqtt_service *s = c->service;
     if (m->is_deduplicated) {
-        publisher_set_patient(c->publisher, on_stuck);
+        publisher_set_patient(own->publisher, on_stuck);
     }
     struct publish_result result;
     struct session_error error;
     if (c->session.admission) {  // A retained message has been stored, even if it has no route.
-        publisher_note_payment(c->publisher, p->is_retained ? 0 : c->paid_bytes);
+        publisher_note_payment(own->publisher, p->is_retained ? 0 : own->paid_bytes);
     }
-    const enum rc rc = mqtt_route(s, c->session.vhost_name, c->publisher, m, &result, &error);
+    const enum rc rc = mqtt_route(s, c->session.vhost_name, own->publisher, m, &result, &error);
     if (rc == RC_DENIED && mqtt_must_wait(c, after_answer)) {
         return false;
     }
@@ -346,7 +362,7 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
         mqtt_close(c, MQTT_NOT_ACCEPTED, error.text);
         return true;
     }
-    c->paid_bytes = 0;
+    own->paid_bytes = 0;
     const bool is_wanted = result.routed > 0;
     metrics_client(c->metrics, METRIC_UNROUTABLE_DROPPED, !is_wanted);
     acknowledge(c, p, result.number, is_wanted ? MQTT_SUCCESS : MQTT_NO_SUBSCRIBERS);
@@ -358,6 +374,7 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
 // Returns false if it has closed the connection.
 static bool resolve_topic(struct mqtt_client *c, const struct mqtt_publish *p, struct span *topic)
 {
+    struct mqtt_publishing *own = &c->publishing;
     const uint32_t aliases_max = c->service->settings.topic_aliases_max;
     struct mqtt_property alias;
     const bool has_alias = mqtt_properties_find(p->properties, MQTT_TOPIC_ALIAS, &alias);
@@ -367,8 +384,8 @@ static bool resolve_topic(struct mqtt_client *c, const struct mqtt_publish *p, s
     } else if (topic->len > 0 && (!mqtt_topic_fits(*topic) || !mqtt_topic_is_valid(*topic))) {
         mqtt_close(c, MQTT_BAD_TOPIC, "a topic has a wildcard, or is too long");
     } else if (has_alias) {
-        c->aliases = c->aliases ? c->aliases : mem_zalloc(aliases_max * sizeof(*c->aliases));
-        struct buf *known = &c->aliases[alias.number - 1];
+        own->aliases = own->aliases ? own->aliases : mem_zalloc(aliases_max * sizeof(*own->aliases));
+        struct buf *known = &own->aliases[alias.number - 1];
         if (topic->len > 0) {
             const size_t before = known->cap;
             known->len = 0;
@@ -388,18 +405,19 @@ static bool resolve_topic(struct mqtt_client *c, const struct mqtt_publish *p, s
 // Matching the patterns costs more than routing, so the last allowed topic is remembered.
 static bool is_allowed(struct mqtt_client *c, struct span topic)
 {
+    struct mqtt_publishing *own = &c->publishing;
     const struct grants *grants = c->session.user.grants;
     const uint64_t version =
         broker_access_version(c->service->shared->broker) + (grants ? grants->version : 0);
-    if (version == c->allowed_version && span_equal(topic, buf_span(&c->allowed_topic))) {
+    if (version == own->allowed_version && span_equal(topic, buf_span(&own->allowed_topic))) {
         return true;
     }
     if (!mqtt_may_publish(c->service, session_vhost(&c->session), mqtt_caller(c), topic)) {
         return false;
     }
-    c->allowed_version = version;
-    c->allowed_topic.len = 0;
-    buf_span_bytes(&c->allowed_topic, topic.len <= MQTT_KEY_BYTES_MAX ? topic : span_str(""));
+    own->allowed_version = version;
+    own->allowed_topic.len = 0;
+    buf_span_bytes(&own->allowed_topic, topic.len <= MQTT_KEY_BYTES_MAX ? topic : span_str(""));
     return true;
 }
 
@@ -454,17 +472,18 @@ static bool preview_topic(const struct mqtt_client *c, const struct mqtt_publish
         *topic = p->topic;
         return topic->len > 0 && mqtt_topic_fits(*topic) && mqtt_topic_is_valid(*topic);
     }
-    if (!c->aliases || alias.number == 0 || alias.number > c->service->settings.topic_aliases_max) {
+    if (!c->publishing.aliases || alias.number == 0 ||
+        alias.number > c->service->settings.topic_aliases_max) {
         return false;
     }
-    *topic = buf_span(&c->aliases[alias.number - 1]);
+    *topic = buf_span(&c->publishing.aliases[alias.number - 1]);
     return topic->len > 0 && (p->topic.len == 0 || span_equal(p->topic, *topic));
 }
 
-bool mqtt_publish_preview(struct mqtt_client *c, const struct mqtt_publish *p, uint64_t serial,
+bool mqtt_publish_preview(struct mqtt_client *c, const struct mqtt_publish *p, uint32_t distance,
                           struct mqtt_message *out)
 {
-    const struct receipt *receipt = p->qos == 2 ? map_get(&c->receipts, p->id) : NULL;
+    const struct receipt *receipt = p->qos == 2 ? map_get(&c->publishing.receipts, p->id) : NULL;
     const bool is_ready = p->qos < 2 || (receipt ? !receipt->is_routed && receipt->change <= c->saved
                                                  : !c->is_lasting && !p->is_duplicate);
     struct span topic;
@@ -474,15 +493,21 @@ bool mqtt_publish_preview(struct mqtt_client *c, const struct mqtt_publish *p, u
         !is_allowed(c, topic)) {
         return false;
     }
-    *out = message_of(c, p, topic, receipt, serial + 1);
+    *out = message_of(c, p, topic, receipt, c->publishing.serial + distance + 1);
     return true;
+}
+
+void mqtt_publish_note_stored(struct mqtt_client *c, uint32_t packets)
+{
+    assert(c->publishing.stored_packets == 0);
+    c->publishing.stored_packets = packets;
 }
 
 // A retained message is stored before it is routed, so a new subscriber gets it one way or the other.
 static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m,
                     struct span later_input)
 {
-    if (!p->is_retained || c->stored_packets > 0 ||
+    if (!p->is_retained || c->publishing.stored_packets > 0 ||
         !mqtt_exchange_takes_messages(c->service, session_vhost(&c->session))) {
         return route(c, p, m);
     }
@@ -505,28 +530,31 @@ static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const s
 // stored before it is routed. A retained message that is stored already must be routed too.
 static enum offer_answer offer_packet(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic)
 {
+    struct mqtt_publishing *own = &c->publishing;
     struct offer offer = {.bytes = topic.len + p->properties.len + p->payload.len,
-                          .can_be_refused = c->version == MQTT_5 && p->qos > 0 && c->stored_packets == 0,
-                          .is_paid = c->paid_bytes > 0,
+                          .can_be_refused = c->version == MQTT_5 && p->qos > 0 && own->stored_packets == 0,
+                          .is_paid = own->paid_bytes > 0,
                           .is_kept = true};
     struct offer_result result;
-    const enum offer_answer answer = connection_publish(&c->conn, c->publisher, &offer, &result);
-    c->paid_bytes += (uint32_t)result.paid_bytes;
+    const enum offer_answer answer = connection_publish(&c->conn, own->publisher, &offer, &result);
+    own->paid_bytes += (uint32_t)result.paid_bytes;
     return answer;
 }
 
 void mqtt_publish_refund(struct mqtt_client *c)
 {
-    if (c->paid_bytes > 0) {
-        connection_refund(&c->conn, 1, c->paid_bytes);
-        c->paid_bytes = 0;
+    struct mqtt_publishing *own = &c->publishing;
+    if (own->paid_bytes > 0) {
+        connection_refund(&c->conn, 1, own->paid_bytes);
+        own->paid_bytes = 0;
     }
 }
 
 static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic,
                            struct span later_input)
 {
-    struct receipt *receipt = p->qos == 2 ? map_get(&c->receipts, p->id) : NULL;
+    struct mqtt_publishing *own = &c->publishing;
+    struct receipt *receipt = p->qos == 2 ? map_get(&own->receipts, p->id) : NULL;
     if (receipt && receipt->is_routed) {
         acknowledge(c, p, 0, MQTT_SUCCESS);
         return true;
@@ -543,12 +571,12 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
         return false;
     }
     if (p->qos == 2 && !receipt) {
-        if (map_count(&c->receipts) >= MQTT_RECEIVE_MAX_OWN) {
+        if (map_count(&own->receipts) >= MQTT_RECEIVE_MAX_OWN) {
             mqtt_close(c, MQTT_RECEIVE_MAX_EXCEEDED, "too many QoS 2 messages are not released");
             return true;
         }
         if (c->is_lasting && mqtt_sessions_are_overfull(c->service, c->session.vhost_name,
-                                                        map_count(&c->receipts) * sizeof(*receipt))) {
+                                                        map_count(&own->receipts) * sizeof(*receipt))) {
             mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is exceeded");
             return true;
         }
@@ -557,18 +585,19 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
         if (c->is_lasting) {
             receipts_add_ahead(c, later_input, receipt->change);
         } else {
-            c->serial--;  // The packet takes this one when it is handled, as mqtt_publish_preview expects.
+            own->serial--;  // The packet takes this one when it is handled, as mqtt_publish_preview expects.
         }
     }
     if (receipt && receipt->change > c->saved) {
         return false;
     }
-    const struct mqtt_message m = message_of(c, p, topic, receipt, c->serial + 1);
+    const struct mqtt_message m = message_of(c, p, topic, receipt, own->serial + 1);
     return publish(c, p, &m, later_input);
 }
 
 static bool handle_admitted(struct mqtt_client *c, const struct mqtt_publish *p, struct span later_input)
 {
+    struct mqtt_publishing *own = &c->publishing;
     struct span topic;
     if (!resolve_topic(c, p, &topic)) {
         return true;
@@ -584,16 +613,17 @@ static bool handle_admitted(struct mqtt_client *c, const struct mqtt_publish *p,
         return false;
     }
     mqtt_publish_refund(c);
-    c->serial++;
-    c->stored_packets -= c->stored_packets > 0;
+    own->serial++;
+    own->stored_packets -= own->stored_packets > 0;
     return true;
 }
 
 bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, struct span later_input)
 {
-    const uint64_t held_since_ns = c->held_since_ns;
-    c->held_since_ns = 0;
-    if (c->untold_refusal != MQTT_SUCCESS && c->stored_packets == 0) {
+    struct mqtt_publishing *own = &c->publishing;
+    const uint64_t held_since_ns = own->held_since_ns;
+    own->held_since_ns = 0;
+    if (own->untold_refusal != MQTT_SUCCESS && own->stored_packets == 0) {
         return false;
     }
     if (!connection_may_publish(&c->conn, publisher_of(c)) || !has_room_for_ack(c)) {
@@ -604,7 +634,7 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     }
     // An auth back end needs no majority and has its own deadline, and a rate may take any time.
     if (mqtt_steps_state(&c->steps) != MQTT_BLOCKED && !(c->conn.pauses & PAUSE_RATE)) {
-        c->held_since_ns = held_since_ns != 0 ? held_since_ns : mqtt_now_ns(c->service);
+        own->held_since_ns = held_since_ns != 0 ? held_since_ns : mqtt_now_ns(c->service);
     }
     return false;
 }
@@ -612,11 +642,12 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
 // The messages that are under way are acknowledged first, so that the client repeats none that was stored.
 static void close_after_refusal(struct mqtt_client *c)
 {
-    if (acks_count(c) > 0 || c->stored_packets > 0) {
+    struct mqtt_publishing *own = &c->publishing;
+    if (acks_count(c) > 0 || own->stored_packets > 0) {
         return;
     }
-    mqtt_close(c, c->untold_refusal,
-               c->untold_refusal == MQTT_QUOTA_EXCEEDED
+    mqtt_close(c, own->untold_refusal,
+               own->untold_refusal == MQTT_QUOTA_EXCEEDED
                    ? "a full queue has refused a message, which only MQTT 5.0 can report"
                    : "a queue is unavailable for a message, which only MQTT 5.0 can report");
 }
@@ -625,14 +656,15 @@ static void close_after_refusal(struct mqtt_client *c)
 // Read barriers that time out prove nothing here, since the writes themselves may fill a narrow link.
 void mqtt_publish_turn(struct mqtt_client *c)
 {
-    if (c->untold_refusal != MQTT_SUCCESS) {
+    struct mqtt_publishing *own = &c->publishing;
+    if (own->untold_refusal != MQTT_SUCCESS) {
         close_after_refusal(c);
         return;
     }
-    if (c->held_since_ns == 0 || c->stored_packets > 0) {  // A message that is stored must be routed too.
+    if (own->held_since_ns == 0 || own->stored_packets > 0) {  // A message that is stored must be routed too.
         return;
     }
-    const uint64_t now = mqtt_now_ns(c->service), check_at_ns = c->held_since_ns + HELD_MS * NS_PER_MS;
+    const uint64_t now = mqtt_now_ns(c->service), check_at_ns = own->held_since_ns + HELD_MS * NS_PER_MS;
     if (now < check_at_ns) {
         mqtt_schedule_at(c, check_at_ns);
     } else if (mqtt_lease_holds(c) && !mqtt_sees_majority(c->service)) {
@@ -642,17 +674,35 @@ void mqtt_publish_turn(struct mqtt_client *c)
     }
 }
 
+// ---- the beginning and the end ----
+
+void mqtt_publish_init(struct mqtt_client *c)
+{
+    c->publishing.serial = MQTT_WILL_SERIAL;
+    map_init_u64(&c->publishing.receipts);
+}
+
+void mqtt_publish_end(struct mqtt_client *c)
+{
+    struct mqtt_publishing *own = &c->publishing;
+    if (own->publisher) {
+        publisher_destroy(own->publisher);
+        own->publisher = NULL;
+    }
+}
+
 void mqtt_publish_deinit(struct mqtt_client *c)
 {
+    struct mqtt_publishing *own = &c->publishing;
     uint32_t pos = 0;
-    for (struct receipt *r; (r = map_next(&c->receipts, &pos, NULL, NULL));) {
+    for (struct receipt *r; (r = map_next(&own->receipts, &pos, NULL, NULL));) {
         free(r);
     }
-    map_deinit(&c->receipts);
-    for (uint32_t i = 0; c->aliases && i < c->service->settings.topic_aliases_max; i++) {
-        buf_deinit(&c->aliases[i]);
+    map_deinit(&own->receipts);
+    for (uint32_t i = 0; own->aliases && i < c->service->settings.topic_aliases_max; i++) {
+        buf_deinit(&own->aliases[i]);
     }
-    free(c->aliases);
-    buf_deinit(&c->acks);
-    buf_deinit(&c->allowed_topic);
+    free(own->aliases);
+    buf_deinit(&own->acks);
+    buf_deinit(&own->allowed_topic);
 }

@@ -67,7 +67,7 @@ static void batch_add_later(struct batch *b, struct span input)
         if (p.type == MQTT_PUBACK || p.type == MQTT_PINGREQ) {
             continue;
         }
-        if (p.type != MQTT_PUBLISH || !mqtt_publish_preview(c, &p.publish, c->serial + b->packets, &m) ||
+        if (p.type != MQTT_PUBLISH || !mqtt_publish_preview(c, &p.publish, b->packets, &m) ||
             (m.is_retained && batch_add(b, &m) != MQTT_HAS_ROOM)) {
             return;
         }
@@ -117,7 +117,7 @@ static void on_written(void *ctx, const struct meta_result *result)
     struct mqtt_service *s = c->service;
     mqtt_reservation_release(s, &b->reservation);
     mqtt_retained_end_write(s, b->bytes);
-    c->stored_packets = result->rc == RC_OK ? b->packets : 0;
+    mqtt_publish_note_stored(c, result->rc == RC_OK ? b->packets : 0);
     mqtt_resume(c, result->rc);
     free(b);
 }
@@ -169,7 +169,7 @@ bool mqtt_retained_may_write(struct mqtt_client *c)
 
 bool mqtt_retain(struct mqtt_client *c, const struct mqtt_message *m, struct span later_input)
 {
-    assert(c->stored_packets == 0 && c->state == MQTT_OPEN);
+    assert(c->state == MQTT_OPEN);
     if (!mqtt_retained_may_write(c)) {
         return true;
     }

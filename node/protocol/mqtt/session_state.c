@@ -237,7 +237,7 @@ static void keep_lasting_record(struct mqtt_client *c)
     } else if (c->saving == 0 && c->saved < c->changes) {
         save(c, change_of(c, old), record);
     }
-    if (c->saving != 0 && map_count(&c->receipts) > 0) {
+    if (c->saving != 0 && mqtt_publish_has_receipts(&c->publishing)) {
         limit_publisher_wait(c);
     }
 }

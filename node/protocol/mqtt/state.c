@@ -34,11 +34,12 @@ void mqtt_check_invariants(const struct mqtt_client *c)
     assert(c->successor == MQTT_NO_SUCCESSOR || mqtt_is_closed(c));
     assert(c->state >= MQTT_BEGINNING || (c->subscriptions_count == 0 && c->saving == 0));
     assert(c->state != MQTT_OPEN || !c->is_lasting || c->ownership == MQTT_HAS_RECORD);
-    assert(c->was_accepted || !c->publisher);
+    assert(c->was_accepted || !mqtt_publish_is_active(&c->publishing));
     assert(c->saved <= c->changes && c->saving <= c->changes);
     assert(c->sent_count <= map_count(&c->flights_by_id));
     assert(c->state < MQTT_DRAINING || map_count(&c->sources) == 0);
-    assert(c->state < MQTT_STORING || (mqtt_steps_state(&c->steps) != MQTT_ANSWER && !c->publisher));
+    assert(c->state < MQTT_STORING ||
+           (mqtt_steps_state(&c->steps) != MQTT_ANSWER && !mqtt_publish_is_active(&c->publishing)));
     assert(c->state != MQTT_ENDED || c->saving == 0);
 }
 

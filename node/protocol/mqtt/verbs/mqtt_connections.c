@@ -23,7 +23,7 @@ static void add_connection(void *ctx, struct session *session)
     json_object_set_new(row, "subscriptions", json_integer(c->subscriptions_count));
     json_object_set_new(row, "messages_unacknowledged", json_integer(c->sent_count));
     json_object_set_new(row, "messages_unconfirmed",
-                        json_integer(c->publisher ? (json_int_t)publisher_unconfirmed(c->publisher) : 0));
+                        json_integer((json_int_t)mqtt_publish_unconfirmed(&c->publishing)));
     mgmt_rows_add(ctx, row);
 }
 
