@@ -9,6 +9,7 @@
 #include "node/connection/connection.h"
 #include "node/protocol/mqtt/publish.h"
 #include "node/protocol/mqtt/service.h"
+#include "node/protocol/mqtt/session_state.h"
 #include "node/protocol/mqtt/steps.h"
 #include "node/session/admission.h"
 #include "node/session/subscription.h"
@@ -32,21 +33,6 @@ enum mqtt_state {
     MQTT_STORING,     // It gives up the record, and publishes its will.
     MQTT_ENDED,       // It is freed once its socket and its consumers are gone.
     MQTT_STATES
-};
-
-// Whether the connection has the record of its client id. session_state.c says which ones need it.
-enum mqtt_ownership {
-    MQTT_NEEDS_NO_RECORD,
-    MQTT_WANTS_RECORD,  // It writes one as soon as there is a majority.
-    MQTT_HAS_RECORD,
-};
-
-// Where the will of a session that ends with its connection is, besides in the connection's memory.
-enum mqtt_will_place {
-    MQTT_WILL_IN_MEMORY,  // Nowhere else, so it is lost if the node dies.
-    MQTT_WILL_TO_STORE,   // It goes into the record when that is written.
-    MQTT_WILL_STORED,
-    MQTT_WILL_TAKEN,  // The record has lost it, so it has been published or withdrawn.
 };
 
 // What it knows of a later connection with its client id. This only moves down the list.
@@ -137,30 +123,20 @@ struct mqtt_client {
     uint8_t version;                // 0 before CONNECT.
     enum metrics_protocol metrics;  // That of its version.
     uint16_t keep_alive_s;
-    uint32_t expiry_s, packet_bytes_max;
+    uint32_t packet_bytes_max;
     uint32_t own_packet_bytes_max;  // The largest packet that the client may send.
     uint32_t window;                // The most unacknowledged deliveries.
     uint32_t window_max;            // What window.c may raise it to.
     uint32_t window_owed;           // The acknowledgements that are still to come of the last full window,
     uint64_t window_full_at_ns;     // and when it was full.
-    struct buf will;
-    bool was_accepted;  // It has reached MQTT_OPEN.
+    bool was_accepted;              // It has reached MQTT_OPEN.
 
     // session_state.c
     bool is_lasting;  // Its record holds the whole session, which may outlast the connection.
-    enum mqtt_ownership ownership;
     enum mqtt_successor successor;
-    enum mqtt_will_place will_place;
     uint64_t predecessor;  // The nonce in the record that it found, or 0.
     uint64_t succession;   // The version of the record that it began with. A later connection has a higher
                            // one. It is 0 if the session is not lasting, or the cluster's level is too low.
-    uint64_t changes, saved;  // Count the changes of the state, and those that are stored.
-    uint64_t saving;          // The change that is being written, or 0.
-    uint64_t saving_since_ns;
-    uint64_t record_index;  // Of the command that last changed or removed its record.
-    uint64_t retry_at_ns;   // A write has failed, and is not repeated before then.
-    uint8_t final_writes;
-    bool lacks_majority;  // When one of those was last due.
 
     // subscribe.c
     struct list subscriptions;
@@ -203,8 +179,9 @@ struct mqtt_client {
     uint64_t waiting_since_turn;  // and since when.
 
     // The parts.
-    struct mqtt_steps steps;            // steps.c
-    struct mqtt_publishing publishing;  // publish.c
+    struct mqtt_steps steps;                  // steps.c
+    struct mqtt_publishing publishing;        // publish.c
+    struct mqtt_session_state session_state;  // session_state.c
 };
 
 struct mqtt_request {
@@ -341,29 +318,6 @@ void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p);
 // Gives the client its id and its session, and then runs mqtt_accept.
 void mqtt_take_over(struct mqtt_client *c);
 void mqtt_unregister(struct mqtt_client *c);
-
-// ---- session_state.c ----
-
-// Sets the parts of a record that name this connection as its owner.
-void mqtt_session_sign(const struct mqtt_client *c, struct mqtt_session_record *record);
-// The will that its record is to have. It is empty if there is none.
-struct span mqtt_session_stored_will(const struct mqtt_client *c);
-// Returns NULL unless the stored record belongs to this connection.
-const struct mqtt_record *mqtt_session_own_record(const struct mqtt_client *c,
-                                                  struct mqtt_session_record *out);
-// The record of its client id has changed. `record` is NULL if it is gone.
-void mqtt_session_record_changed(struct mqtt_client *c, const struct mqtt_session_record *record);
-// Notes a change of a lasting session. It is stored once `saved` has reached the result.
-uint64_t mqtt_session_changed(struct mqtt_client *c);
-// The same for what every session stores, such as joining or leaving a shared subscription.
-void mqtt_session_needs_record(struct mqtt_client *c);
-// Runs the step once the present state is stored.
-void mqtt_session_save_then(struct mqtt_client *c, mqtt_step_fn *step);
-// For the answer to a request. Runs the step once what was stored is behind every gate.
-void mqtt_session_show_then(struct mqtt_client *c, mqtt_step_fn *step);
-void mqtt_session_turn(struct mqtt_client *c);
-// For a closed client. Returns true once there is nothing left to store.
-bool mqtt_session_end(struct mqtt_client *c);
 
 // ---- subscribe.c ----
 

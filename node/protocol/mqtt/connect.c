@@ -77,17 +77,18 @@ static bool keep_will(struct mqtt_client *c)
     }
     struct mqtt_property expiry = {0};
     const bool has_expiry = mqtt_properties_find(will->properties, MQTT_MESSAGE_EXPIRY, &expiry);
-    mqtt_will_put(&c->will, mqtt_properties_number(will->properties, MQTT_WILL_DELAY, 0),
-                  has_grants ? span_str("") : c->session.user_name,
-                  &(struct mqtt_message){.qos = will->qos,
-                                         .is_retained = will->is_retained,
-                                         .has_expiry = has_expiry,
-                                         .expiry_s = has_expiry ? expiry.number : 0,
-                                         .publisher = c->publisher_number,
-                                         .id = {c->nonce, MQTT_WILL_SERIAL},
-                                         .topic = will->topic,
-                                         .properties = mqtt_annotate(c->service, will->properties, c->id),
-                                         .payload = will->payload});
+    mqtt_session_set_will(
+        c, mqtt_properties_number(will->properties, MQTT_WILL_DELAY, 0),
+        has_grants ? span_str("") : c->session.user_name,
+        &(struct mqtt_message){.qos = will->qos,
+                               .is_retained = will->is_retained,
+                               .has_expiry = has_expiry,
+                               .expiry_s = has_expiry ? expiry.number : 0,
+                               .publisher = c->publisher_number,
+                               .id = {c->nonce, MQTT_WILL_SERIAL},
+                               .topic = will->topic,
+                               .properties = mqtt_annotate(c->service, will->properties, c->id),
+                               .payload = will->payload});
     return true;
 }
 
@@ -116,7 +117,7 @@ static void after_opening(struct mqtt_client *c)
         }
         return;
     }
-    if (!mqtt_keep(c, 2 * strlen(c->id) + c->will.cap)) {
+    if (!mqtt_keep(c, 2 * strlen(c->id) + mqtt_session_will_memory(c))) {
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "there is no memory for so large a will or client id");
         return;
     }
@@ -162,8 +163,7 @@ static void read_settings(struct mqtt_client *c)
     const struct mqtt_packet *p = &c->request->packet;
     const struct mqtt_settings *settings = &c->service->settings;
     const uint32_t implied_expiry_s = c->version == MQTT_5 || p->connect.is_clean ? 0 : UINT32_MAX;
-    c->expiry_s = min_u32(mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, implied_expiry_s),
-                          settings->session_expiry_max_s);
+    mqtt_session_set_expiry(c, mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, implied_expiry_s));
     c->window_max =
         min_u32(mqtt_properties_number(p->properties, MQTT_RECEIVE_MAX, UINT16_MAX), settings->window_max);
     c->window = min_u32(c->window_max, settings->prefetch);
@@ -227,7 +227,7 @@ void mqtt_accept(struct mqtt_client *c)
     const struct mqtt_settings *settings = &c->service->settings;
     struct buf *properties = &c->service->properties;
     properties->len = 0;
-    mqtt_properties_put_number(properties, MQTT_SESSION_EXPIRY, c->expiry_s);
+    mqtt_properties_put_number(properties, MQTT_SESSION_EXPIRY, mqtt_session_expiry_s(&c->session_state));
     mqtt_properties_put_number(properties, MQTT_RECEIVE_MAX, MQTT_RECEIVE_MAX_OWN);
     if (!c->service->has_packet_bytes_max) {
         c->own_packet_bytes_max =
@@ -252,17 +252,18 @@ void mqtt_accept(struct mqtt_client *c)
 
 void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p)
 {
-    const uint32_t expiry_s = mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, c->expiry_s);
-    if (expiry_s != 0 && c->expiry_s == 0) {
+    const uint32_t former_s = mqtt_session_expiry_s(&c->session_state);
+    const uint32_t expiry_s = mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, former_s);
+    if (expiry_s != 0 && former_s == 0) {
         mqtt_close(c, MQTT_PROTOCOL_ERROR, "DISCONNECT cannot make a session last");
         return;
     }
-    c->expiry_s = min_u32(expiry_s, c->service->settings.session_expiry_max_s);
+    mqtt_session_set_expiry(c, expiry_s);
     if (p->reason == MQTT_SUCCESS) {
         if (mqtt_session_stored_will(c).len > 0) {
             connection_finish(&c->conn, WITHDRAW_MS);  // The socket stays open until the record has lost it.
         }
-        c->will.len = 0;
+        mqtt_session_withdraw_will(c);
     }
     mqtt_close(c, MQTT_SUCCESS, NULL);
 }

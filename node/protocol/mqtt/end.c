@@ -49,7 +49,7 @@ void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why)
     const bool is_at_fault =
         reason != MQTT_SUCCESS && reason != MQTT_TAKEN_OVER && reason != MQTT_SHUTTING_DOWN;
     if (!c->was_accepted || (c->has_goodbye_ahead && !is_at_fault)) {
-        c->will.len = 0;
+        mqtt_session_withdraw_will(c);
     }
     c->close_reason = (uint8_t)reason;
     c->closed_at_ns = mqtt_now_ns(c->service);
@@ -79,7 +79,7 @@ void mqtt_release(struct mqtt_client *c)
     mqtt_refusals_end(c);
     uint32_t pos = 0;
     for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        mqtt_source_end(source, QUEUE_END_DISCONNECTED, !c->is_lasting || c->expiry_s == 0);
+        mqtt_source_end(source, QUEUE_END_DISCONNECTED, !mqtt_session_outlasts_connection(c));
     }
     list_each(item, &c->subscriptions)
     {
@@ -105,7 +105,8 @@ static bool is_drained(struct mqtt_client *c)
     if (broker_vhost_status(v).state == VHOST_FROZEN) {
         return true;  // No queue confirms any more, and the standby's last round needs the record.
     }
-    const bool keeps_receipts = c->is_lasting && c->expiry_s > 0 && c->successor != MQTT_SUCCESSOR_HAS_BEGUN;
+    const bool keeps_receipts =
+        mqtt_session_outlasts_connection(c) && c->successor != MQTT_SUCCESSOR_HAS_BEGUN;
     const uint64_t limit_ms = keeps_receipts && mqtt_has_unconfirmed_receipt(c) ? DRAIN_QOS2_MS : DRAIN_MS;
     const uint64_t until_ns = c->closed_at_ns + limit_ms * NS_PER_MS;
     if (mqtt_now_ns(c->service) >= until_ns) {
@@ -134,7 +135,7 @@ static void client_free(struct mqtt_client *c)
     session_deinit(&c->session);
     mqtt_steps_deinit(c);
     budget_release(c->service->shared->budget, BUDGET_MQTT, c->kept_charged);
-    buf_deinit(&c->will);
+    mqtt_session_deinit(c);
     free(c->id);
     free(c);
 }

@@ -56,7 +56,7 @@ struct mqtt_flight {
     struct list link;
     struct list age_link;  // mqtt_client.flights_by_age
     struct mqtt_origin origin;
-    uint64_t change;        // The next step waits until mqtt_client.saved has reached this.
+    uint64_t change;        // The next step waits until this change of the session is stored.
     struct buf packet;      // While it is unsent.
     struct spill *payload;  // If that is large, the packet lacks it. Otherwise NULL.
     // Packets at QoS 0 that came after it from its queue or scan, while it is unsent. The spill has the first
@@ -198,7 +198,7 @@ uint8_t mqtt_flight_inherited_qos(struct mqtt_client *c, const struct mqtt_origi
 
 static bool may_send(const struct mqtt_client *c, const struct mqtt_flight *f)
 {
-    return c->sent_count < c->window && f->change <= c->saved;
+    return c->sent_count < c->window && mqtt_session_is_saved(&c->session_state, f->change);
 }
 
 static void note_sent(struct mqtt_client *c, struct mqtt_flight *f)
@@ -343,7 +343,7 @@ static void advance_releases(struct mqtt_client *c)
     list_each(item, &c->flights)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
-        if (f->state == RECEIVED && f->change > c->saved) {
+        if (f->state == RECEIVED && !mqtt_session_is_saved(&c->session_state, f->change)) {
             c->has_releases = true;
         } else if (f->state == RECEIVED && f->qos == 1) {
             mqtt_settle(&f->origin, QUEUE_ACK);

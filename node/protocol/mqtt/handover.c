@@ -40,7 +40,7 @@ struct handover {
     enum state state;
     struct mqtt_origin origin;  // Its source is NULL once that has ended.
     uint64_t fingerprint, filter_hash;
-    uint64_t change;    // While it is PINNING, for mqtt_client.saved.
+    uint64_t change;    // While it is PINNING, for mqtt_session_is_saved.
     bool is_offered;    // A write of the session has had it.
     bool is_in_record;  // Such a write has succeeded.
     struct buf record;  // As that of a retained message. It counts in mqtt_client.unsent_bytes until SENT.
@@ -176,7 +176,7 @@ static void note_stored(struct mqtt_client *c)
         has_offered |= h->is_offered && !h->is_in_record;
     }
     struct mqtt_session_record record;
-    if (!has_offered || c->saving != 0 || !mqtt_session_own_record(c, &record)) {
+    if (!has_offered || mqtt_session_is_saving(&c->session_state) || !mqtt_session_own_record(c, &record)) {
         return;
     }
     struct map stored;
@@ -223,7 +223,7 @@ static void store(struct handover *h)
     const struct mqtt_client *c = h->client;
     const bool is_pinned = c->is_lasting && h->record.len > MQTT_OWED_BYTES_MAX;
     if (is_pinned) {
-        const uint64_t name[] = {c->nonce, c->changes};
+        const uint64_t name[] = {c->nonce, mqtt_session_last_change(&c->session_state)};
         const struct mqtt_key key = mqtt_key_for(c->session.vhost_name, span_of(name, sizeof(name)));
         const struct mqtt_message m = head_of(&h->record).message;
         mqtt_retained_head_put(&h->stored, buf_span(&h->record), &m, mqtt_key_span(&key));
@@ -266,7 +266,7 @@ static void advance_saving(struct handover *h)
         move(h, SETTLED);
     } else if (!mqtt_fence_is_current(h->origin.source)) {
         mqtt_fence_renew(h->origin.source);
-    } else if (c->saving == 0) {
+    } else if (!mqtt_session_is_saving(&c->session_state)) {
         mqtt_session_changed(c);
     }
 }
@@ -289,7 +289,7 @@ static void store_and_settle(struct mqtt_client *c)
         }
         begun++;
         bytes += h->stored.len + (c->is_lasting ? h->queue.len : 0);
-        if (!may_advance || h->change > c->saved) {
+        if (!may_advance || !mqtt_session_is_saved(&c->session_state, h->change)) {
             continue;
         }
         if (h->state == PINNING && mqtt_retained_may_write(c)) {
@@ -340,7 +340,7 @@ void mqtt_handovers_turn(struct mqtt_client *c)
     list_each(item, &c->handovers)
     {
         struct handover *h = list_entry(item, struct handover, link);
-        if (h->state == SAVING && !h->origin.source && c->saving == 0) {
+        if (h->state == SAVING && !h->origin.source && !mqtt_session_is_saving(&c->session_state)) {
             if (!h->is_in_record) {
                 drop(h);
                 continue;

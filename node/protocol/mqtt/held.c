@@ -44,7 +44,7 @@ void mqtt_put_probe(struct connection *conn)
 bool mqtt_has_will_due(const struct connection *conn)
 {
     const struct mqtt_client *c = container_of(conn, struct mqtt_client, conn);
-    return c->will.len > 0 && !c->has_goodbye_ahead;
+    return mqtt_session_will_bytes(&c->session_state) > 0 && !c->has_goodbye_ahead;
 }
 
 // No message may follow the will, and the deliveries of a persistent session end only with its connection.
@@ -57,14 +57,15 @@ void mqtt_release_early(struct connection *conn)
     struct mqtt_source *source;
     for (uint32_t pos = 0; (source = map_next(&c->sources, &pos, NULL, NULL));) {
         if (source->shared || !c->is_lasting) {
-            mqtt_source_end(source, QUEUE_END_DISCONNECTED, !c->is_lasting || c->expiry_s == 0);
+            mqtt_source_end(source, QUEUE_END_DISCONNECTED, !mqtt_session_outlasts_connection(c));
         }
     }
     if (!c->is_lasting) {
         topology_release(NULL, &c->session, NULL);
     }
     const bool is_input_known = conn->is_input_ended || conn->departed_checks >= UNREAD_CHECKS;
-    if (is_input_known && !c->has_goodbye_ahead && (c->will.len > 0 || map_count(&c->sources) > 0)) {
+    if (is_input_known && !c->has_goodbye_ahead &&
+        (mqtt_session_will_bytes(&c->session_state) > 0 || map_count(&c->sources) > 0)) {
         log_warning("connection %s: closing: the client has gone without a DISCONNECT, so %zu bytes that "
                     "were held back are dropped",
                     c->session.name, connection_input_waiting(conn));

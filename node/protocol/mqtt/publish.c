@@ -26,7 +26,7 @@ struct receipt {
     uint16_t packet_id;
     bool is_routed;
     struct mqtt_message_id id;
-    uint64_t change;  // It is stored once mqtt_client.saved has reached this.
+    uint64_t change;  // Of the session, with which it is stored.
 };
 
 struct ack {
@@ -79,8 +79,8 @@ bool mqtt_has_unconfirmed_receipt(const struct mqtt_client *c)
 void mqtt_acks_send(struct mqtt_client *c)
 {
     struct mqtt_publishing *own = &c->publishing;
-    for (const struct ack *a;
-         acks_count(c) > 0 && (a = acks_begin(c))->number == 0 && a->change <= c->saved;) {
+    for (const struct ack *a; acks_count(c) > 0 && (a = acks_begin(c))->number == 0 &&
+                              mqtt_session_is_saved(&c->session_state, a->change);) {
         if (c->state == MQTT_OPEN &&
             (c->version == MQTT_5 || a->reason < MQTT_FAILED || a->type == MQTT_PUBCOMP)) {
             mqtt_put_ack(&c->conn.out, c->version, a->type, a->id, a->reason);
@@ -112,7 +112,7 @@ static uint64_t receipt_remove(struct mqtt_client *c, uint16_t packet_id)
 {
     struct receipt *r = map_remove(&c->publishing.receipts, packet_id);
     free(r);
-    return r ? mqtt_session_changed(c) : c->changes;
+    return r ? mqtt_session_changed(c) : mqtt_session_last_change(&c->session_state);
 }
 
 // Lets one write of the record cover the QoS 2 messages that directly follow in the input.
@@ -440,7 +440,7 @@ static void refuse(struct mqtt_client *c, const struct mqtt_publish *p, struct s
 
 static void after_owning(struct mqtt_client *c)
 {
-    if (c->ownership != MQTT_HAS_RECORD) {
+    if (mqtt_session_ownership(&c->session_state) != MQTT_HAS_RECORD) {
         mqtt_close(c, MQTT_FAILED, "a retained message cannot be stored");
     }
 }
@@ -484,8 +484,10 @@ bool mqtt_publish_preview(struct mqtt_client *c, const struct mqtt_publish *p, u
                           struct mqtt_message *out)
 {
     const struct receipt *receipt = p->qos == 2 ? map_get(&c->publishing.receipts, p->id) : NULL;
-    const bool is_ready = p->qos < 2 || (receipt ? !receipt->is_routed && receipt->change <= c->saved
-                                                 : !c->is_lasting && !p->is_duplicate);
+    const bool is_ready =
+        p->qos < 2 ||
+        (receipt ? !receipt->is_routed && mqtt_session_is_saved(&c->session_state, receipt->change)
+                 : !c->is_lasting && !p->is_duplicate);
     struct span topic;
     if (!is_ready || ((receipt || p->is_duplicate) && is_unconfirmed(c, p->id)) ||
         !preview_topic(c, p, &topic) ||
@@ -511,12 +513,13 @@ static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const s
         !mqtt_exchange_takes_messages(c->service, session_vhost(&c->session))) {
         return route(c, p, m);
     }
-    if (c->ownership == MQTT_WANTS_RECORD) {  // Until then, an earlier connection may still store its will.
+    if (mqtt_session_ownership(&c->session_state) ==
+        MQTT_WANTS_RECORD) {  // Until then, an earlier connection may still store its will.
         mqtt_session_needs_record(c);
         mqtt_session_save_then(c, after_owning);
         return false;
     }
-    if (c->saving != 0) {
+    if (mqtt_session_is_saving(&c->session_state)) {
         return false;  // That write would be a conflict.
     }
     if (mqtt_retain(c, m, later_input)) {
@@ -588,7 +591,7 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
             own->serial--;  // The packet takes this one when it is handled, as mqtt_publish_preview expects.
         }
     }
-    if (receipt && receipt->change > c->saved) {
+    if (receipt && !mqtt_session_is_saved(&c->session_state, receipt->change)) {
         return false;
     }
     const struct mqtt_message m = message_of(c, p, topic, receipt, own->serial + 1);

@@ -31,7 +31,7 @@ struct resend {
     struct mqtt_entry entry;        // Or in mqtt_outbox.unacknowledged.
     struct mqtt_subscription *sub;  // Of a retained message, while it exists.
     enum state state;
-    uint64_t change;        // While it is SAVING, for mqtt_client.saved.
+    uint64_t change;        // While it is SAVING, for mqtt_session_is_saved.
     struct mqtt_owed owed;  // Its spans lie behind this struct. A queued one has only the fingerprint.
 };
 
@@ -340,7 +340,8 @@ static bool advance_retained(struct mqtt_outbox *o, struct resend *r)
     if (r->state == UNPINNED) {
         return advance_unpinned(o, r);
     }
-    if (r->state == SAVING && c->saved >= r->change && mqtt_retained_may_write(c)) {
+    if (r->state == SAVING && mqtt_session_is_saved(&c->session_state, r->change) &&
+        mqtt_retained_may_write(c)) {
         complete_pin(o, r);
     }
     return false;

@@ -91,7 +91,7 @@ struct mqtt_service {
     struct timer_heap timers;      // mqtt_client.steps.timer
     uint32_t ending_clients;       // They are closed, and have not reached MQTT_ENDED.
     bool is_stopping;              // The node is, so it leaves stored wills to others.
-    struct list awaiting_command;  // mqtt_client.steps.link: until the worker has seen `record_index`.
+    struct list awaiting_command;  // mqtt_client.steps.link: until mqtt_session_has_seen_command.
     struct mqtt_lease lease;
     struct mqtt_wills wills;
     struct map unchecked;  // The key of a session -> its vhost's name (old_bindings.c).

@@ -32,15 +32,17 @@ void mqtt_check_invariants(const struct mqtt_client *c)
     assert(!mqtt_is_closed(c) || c->conn.state >= CONNECTION_FINISHING);
     assert(c->state != MQTT_ENDED || c->conn.state >= CONNECTION_CLOSED);
     assert(c->successor == MQTT_NO_SUCCESSOR || mqtt_is_closed(c));
-    assert(c->state >= MQTT_BEGINNING || (c->subscriptions_count == 0 && c->saving == 0));
-    assert(c->state != MQTT_OPEN || !c->is_lasting || c->ownership == MQTT_HAS_RECORD);
+    assert(c->state >= MQTT_BEGINNING ||
+           (c->subscriptions_count == 0 && !mqtt_session_is_saving(&c->session_state)));
+    assert(c->state != MQTT_OPEN || !c->is_lasting ||
+           mqtt_session_ownership(&c->session_state) == MQTT_HAS_RECORD);
     assert(c->was_accepted || !mqtt_publish_is_active(&c->publishing));
-    assert(c->saved <= c->changes && c->saving <= c->changes);
+    mqtt_session_check(&c->session_state);
     assert(c->sent_count <= map_count(&c->flights_by_id));
     assert(c->state < MQTT_DRAINING || map_count(&c->sources) == 0);
     assert(c->state < MQTT_STORING ||
            (mqtt_steps_state(&c->steps) != MQTT_ANSWER && !mqtt_publish_is_active(&c->publishing)));
-    assert(c->state != MQTT_ENDED || c->saving == 0);
+    assert(c->state != MQTT_ENDED || !mqtt_session_is_saving(&c->session_state));
 }
 
 void mqtt_move(struct mqtt_client *c, enum mqtt_state next)

@@ -178,7 +178,8 @@ void mqtt_steps_run(struct mqtt_client *c)
     if (c->steps.wait == MQTT_YIELDING) {
         c->steps.wait = MQTT_READY;
     }
-    for (int count = 0; !mqtt_is_closed(c) && c->steps.wait == MQTT_READY && c->saved >= c->steps.needs;
+    for (int count = 0; !mqtt_is_closed(c) && c->steps.wait == MQTT_READY &&
+                        mqtt_session_is_saved(&c->session_state, c->steps.needs);
          count++) {
         if (count == STEPS_PER_TURN) {
             mqtt_schedule(c);

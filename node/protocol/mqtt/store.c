@@ -88,8 +88,7 @@ static void tell_of_session(struct mqtt_service *s, struct span key, const struc
         mqtt_wills_note_owner(s, &record->key, session.connection);
     }
     for (struct mqtt_client *c = map_get_bytes(&s->clients, key); c; c = c->same_key) {
-        c->record_index = index;
-        mqtt_session_record_changed(c, is_read ? &session : NULL);
+        mqtt_session_record_changed(c, is_read ? &session : NULL, index);
     }
 }
 

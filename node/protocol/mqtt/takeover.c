@@ -14,7 +14,7 @@
 // session_state.c says which connections can do without a record.
 #include "metastore/result_text.h"
 #include "node/base/feature.h"
-#include "node/protocol/mqtt/outbox.h"
+#include "node/protocol/mqtt/client.h"
 #include <stdio.h>
 
 enum { BEGIN_ATTEMPTS_MAX = 10 };
@@ -175,22 +175,7 @@ static void load(struct mqtt_client *c)
         feature_is_enabled(FEATURE_CONSUMER_SUCCESSION, session_service_level(c->service->sessions))
             ? own->version
             : 0;
-    struct reader r = reader_of(record.subscriptions);
-    for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
-        mqtt_subscription_add(c, &t)->binding =
-            mqtt_queue_of(c, &t) ? MQTT_BINDING_IS_INHERITED : MQTT_BINDING_IS_LOST;
-    }
-    mqtt_receipts_load(c, record.receipts);
-    mqtt_flights_load(c, record.flights);
-    c->leftover_ways = record.flags & MQTT_LEFTOVER_WAYS;
-    c->has_unsent_copies = (record.flags & MQTT_HAS_UNSENT) && !(record.flags & MQTT_LACKS_FLIGHTS);
-    c->has_unsettled = (record.flags & MQTT_HAS_UNSETTLED) != 0;
-    mqtt_outbox_load(c, record.outbox);
-    mqtt_marks_load(c, &record);
-    if ((record.flags & MQTT_LACKS_FLIGHTS) && mqtt_routes_one_way(c->service)) {
-        mqtt_resend_add_unstored(c);
-    }
-    c->has_one_way = (record.flags & MQTT_HAS_ONE_WAY) && mqtt_routes_one_way(c->service);
+    mqtt_session_load(c, &record);
     mqtt_subscriptions_resume(c);
 }
 
@@ -218,10 +203,10 @@ static void after_writing(struct mqtt_client *c)
         mqtt_move(c, MQTT_CLAIMING);
         begin(c);
     } else if (mqtt_steps_result(&c->steps) == RC_OK) {
-        c->ownership = c->ownership == MQTT_WANTS_RECORD ? MQTT_HAS_RECORD : MQTT_NEEDS_NO_RECORD;
+        mqtt_session_note_first_write(c);
         await_wills(c);
     } else if (can_write_later(c)) {
-        c->ownership = MQTT_WANTS_RECORD;
+        mqtt_session_write_later(c);
         await_wills(c);
     } else {
         mqtt_close(c, MQTT_UNAVAILABLE, meta_result_text(mqtt_steps_result(&c->steps)));
@@ -242,7 +227,8 @@ static bool needs_own_queue(struct span subscriptions)
 static bool exceeds_limit(const struct mqtt_client *c, const struct mqtt_record *old)
 {
     if (old && !mqtt_session_is_only_owner(old->payload)) {
-        return mqtt_sessions_are_overfull(c->service, c->session.vhost_name, c->will.len);
+        return mqtt_sessions_are_overfull(c->service, c->session.vhost_name,
+                                          mqtt_session_will_bytes(&c->session_state));
     }
     return mqtt_sessions_are_full(c->service, c->session.vhost_name);
 }
@@ -261,14 +247,15 @@ static void write_record(struct mqtt_client *c, const struct earlier *e)
     mqtt_wait(c, after_writing);
     mqtt_session_write(
         c->service,
-        &(struct mqtt_session_change){.key = &c->key,
-                                      .vhost = record.vhost,
-                                      .client_id = record.client_id,
-                                      .old = e->stored,
-                                      .record = c->ownership == MQTT_WANTS_RECORD ? &record : NULL,
-                                      .will = is_will_due ? e->record.will : span_str(""),
-                                      .leaves_shared_queues = !is_present,
-                                      .is_answered = true},
+        &(struct mqtt_session_change){
+            .key = &c->key,
+            .vhost = record.vhost,
+            .client_id = record.client_id,
+            .old = e->stored,
+            .record = mqtt_session_ownership(&c->session_state) == MQTT_WANTS_RECORD ? &record : NULL,
+            .will = is_will_due ? e->record.will : span_str(""),
+            .leaves_shared_queues = !is_present,
+            .is_answered = true},
         mqtt_meta_done, c);
 }
 
@@ -276,15 +263,7 @@ static bool needs_record(const struct mqtt_client *c)
 {
     const struct mqtt_round *round = &c->request->round;
     const bool may_have_rival = round->is_incomplete || round->has_down_nodes;
-    return c->is_lasting || c->will.len > 0 || may_have_rival;
-}
-
-// Every worker of every node has a copy of the record, so a will is charged as a persistent session is.
-static bool can_store_will(const struct mqtt_client *c)
-{
-    return c->will.len > 0 &&
-           feature_is_enabled(FEATURE_MQTT_STORED_WILLS, session_service_level(c->service->sessions)) &&
-           !mqtt_sessions_are_full(c->service, c->session.vhost_name);
+    return c->is_lasting || mqtt_session_will_bytes(&c->session_state) > 0 || may_have_rival;
 }
 
 static void take_record(struct mqtt_client *c, const struct earlier *e)
@@ -292,9 +271,8 @@ static void take_record(struct mqtt_client *c, const struct earlier *e)
     struct mqtt_request *r = c->request;
     const bool is_continued = e->stored && !e->is_discarded;
     r->is_present = e->keeps_queue || (is_continued && !needs_own_queue(e->record.subscriptions));
-    c->is_lasting = r->is_present || c->expiry_s > 0;
-    c->ownership = needs_record(c) ? MQTT_WANTS_RECORD : MQTT_NEEDS_NO_RECORD;
-    c->will_place = !c->is_lasting && can_store_will(c) ? MQTT_WILL_TO_STORE : MQTT_WILL_IN_MEMORY;
+    c->is_lasting = r->is_present || mqtt_session_expiry_s(&c->session_state) > 0;
+    mqtt_session_begin(c, needs_record(c));
     c->predecessor = e->record.connection;
     enter_stage(c, MQTT_BEGINNING);
     if (c->is_lasting && exceeds_limit(c, e->stored)) {
@@ -302,7 +280,7 @@ static void take_record(struct mqtt_client *c, const struct earlier *e)
     } else if (!needs_record(c) && !e->stored) {
         await_wills(c);
     } else if (!r->has_majority && can_write_later(c)) {
-        c->ownership = MQTT_WANTS_RECORD;
+        mqtt_session_write_later(c);
         await_wills(c);
     } else {
         write_record(c, e);

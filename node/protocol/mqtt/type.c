@@ -154,8 +154,7 @@ static bool has_seen_awaited_command(const struct mqtt_service *s)
     if (list_is_empty(&s->awaiting_command)) {
         return false;
     }
-    const struct mqtt_client *first = mqtt_first_waiting(&s->awaiting_command);
-    return metastore_seen(s->metastore, s->shared->cluster.worker) >= first->record_index;
+    return mqtt_session_has_seen_command(mqtt_first_waiting(&s->awaiting_command));
 }
 
 static void turn_begin(void *service)

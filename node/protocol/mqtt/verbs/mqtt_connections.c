@@ -16,8 +16,8 @@ static void add_connection(void *ctx, struct session *session)
     json_object_set(row, "conn_name", json_object_get(row, "name"));
     json_object_set(row, "connection_state", json_object_get(row, "state"));
     json_object_set_new(row, "client_id", json_string(c->id));
-    json_object_set_new(row, "clean_sess", json_boolean(c->expiry_s == 0));
-    json_object_set_new(row, "will_msg", json_boolean(c->will.len > 0));
+    json_object_set_new(row, "clean_sess", json_boolean(mqtt_session_expiry_s(&c->session_state) == 0));
+    json_object_set_new(row, "will_msg", json_boolean(mqtt_session_will_bytes(&c->session_state) > 0));
     json_object_set_new(row, "exchange", json_string(c->service->settings.exchange));
     json_object_set_new(row, "prefetch", json_integer(c->window));
     json_object_set_new(row, "subscriptions", json_integer(c->subscriptions_count));
