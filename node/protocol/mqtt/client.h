@@ -11,6 +11,7 @@
 #include "node/protocol/mqtt/service.h"
 #include "node/protocol/mqtt/session_state.h"
 #include "node/protocol/mqtt/steps.h"
+#include "node/protocol/mqtt/takeover.h"
 #include "node/session/admission.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
@@ -33,13 +34,6 @@ enum mqtt_state {
     MQTT_STORING,     // It gives up the record, and publishes its will.
     MQTT_ENDED,       // It is freed once its socket and its consumers are gone.
     MQTT_STATES
-};
-
-// What it knows of a later connection with its client id. This only moves down the list.
-enum mqtt_successor {
-    MQTT_NO_SUCCESSOR,
-    MQTT_SUCCESSOR_WAITS,      // For this one to end.
-    MQTT_SUCCESSOR_HAS_BEGUN,  // This one must not change the session or publish its will any more.
 };
 
 // How live messages reach a session. The first two are the QoS in the names of its queues.
@@ -117,7 +111,6 @@ struct mqtt_client {
     struct mqtt_request *request;  // The CONNECT, SUBSCRIBE or UNSUBSCRIBE that is being handled.
     char *id;                      // The client id.
     struct mqtt_key key;
-    struct mqtt_client *same_key;
     uint64_t nonce;                 // Random and not 0. It names the connection in the cluster.
     uint64_t publisher_number;      // As in struct mqtt_message.
     uint8_t version;                // 0 before CONNECT.
@@ -133,10 +126,6 @@ struct mqtt_client {
 
     // session_state.c
     bool is_lasting;  // Its record holds the whole session, which may outlast the connection.
-    enum mqtt_successor successor;
-    uint64_t predecessor;  // The nonce in the record that it found, or 0.
-    uint64_t succession;   // The version of the record that it began with. A later connection has a higher
-                           // one. It is 0 if the session is not lasting, or the cluster's level is too low.
 
     // subscribe.c
     struct list subscriptions;
@@ -182,6 +171,7 @@ struct mqtt_client {
     struct mqtt_steps steps;                  // steps.c
     struct mqtt_publishing publishing;        // publish.c
     struct mqtt_session_state session_state;  // session_state.c
+    struct mqtt_takeover takeover;            // takeover.c
 };
 
 struct mqtt_request {
@@ -287,8 +277,6 @@ void mqtt_request_free(struct mqtt_client *c);
 
 // Ends the connection, with a CONNACK or a DISCONNECT unless the reason is MQTT_SUCCESS. It frees nothing.
 void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why);
-// A later connection has its client id. This is also for a client that is closed already.
-void mqtt_give_way(struct mqtt_client *c, enum mqtt_successor successor);
 // Moves a client on from MQTT_CLOSED. What it has not acknowledged goes back to its queues.
 void mqtt_release(struct mqtt_client *c);
 // Takes a closed client as far as it can go now. Once its socket is gone, this may free it.
@@ -312,12 +300,6 @@ void mqtt_connect(struct mqtt_client *c);
 void mqtt_login_done(struct session *session, enum login_result result);
 void mqtt_accept(struct mqtt_client *c);
 void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p);
-
-// ---- takeover.c ----
-
-// Gives the client its id and its session, and then runs mqtt_accept.
-void mqtt_take_over(struct mqtt_client *c);
-void mqtt_unregister(struct mqtt_client *c);
 
 // ---- subscribe.c ----
 

@@ -483,7 +483,7 @@ static uint32_t prefetch_of(const struct mqtt_client *c, bool is_shared, uint8_t
     if (qos == 0) {
         return QOS0_PREFETCH;
     }
-    return is_shared || c->succession != 0
+    return is_shared || mqtt_takeover_succession(&c->takeover) != 0
                ? c->window
                : max_u32(c->window, min_u32(c->inherited_count, c->service->settings.window_max));
 }
@@ -494,11 +494,12 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     static const struct subscription_callbacks callbacks = {
         .started = on_started, .deliver = on_deliver, .lost = on_lost, .takes = on_takes};
     struct mqtt_source *source = mem_zalloc(sizeof(*source));
-    const struct subscription_config config = {.callbacks = &callbacks,
-                                               .protocol = c->metrics,
-                                               .consume = {.prefetch = prefetch_of(c, shared != NULL, qos),
-                                                           .tag = span_str("mqtt"),
-                                                           .succession = shared ? 0 : c->succession}};
+    const struct subscription_config config = {
+        .callbacks = &callbacks,
+        .protocol = c->metrics,
+        .consume = {.prefetch = prefetch_of(c, shared != NULL, qos),
+                    .tag = span_str("mqtt"),
+                    .succession = shared ? 0 : mqtt_takeover_succession(&c->takeover)}};
     struct session_error error;
     if (!topology_queue_find(&c->session, q->name, &error) ||
         !subscription_start(&source->consumer, &c->session, q, &config, &error)) {
@@ -535,7 +536,7 @@ static void on_ended(struct queue_wait *w)
 // The next connection's consumer puts what has come back in its order again.
 static bool gives_back(const struct mqtt_source *source)
 {
-    return source->way != MQTT_BY_SHARED_QUEUE && source->client->succession != 0;
+    return source->way != MQTT_BY_SHARED_QUEUE && mqtt_takeover_succession(&source->client->takeover) != 0;
 }
 
 void mqtt_source_give_back(struct mqtt_source *source, uint64_t number)

@@ -61,19 +61,6 @@ void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why)
     mqtt_schedule(c);
 }
 
-void mqtt_give_way(struct mqtt_client *c, enum mqtt_successor successor)
-{
-    if (!session_vhost(&c->session)) {
-        mqtt_close(c, MQTT_ADMINISTRATIVE, "the vhost is deleted");
-    }
-    c->service->counters[MQTT_COUNT_TAKEOVERS] += !mqtt_is_closed(c);
-    mqtt_close(c, MQTT_TAKEN_OVER, "another connection has its client id");
-    if (successor > c->successor) {
-        c->successor = successor;
-    }
-    mqtt_schedule(c);
-}
-
 void mqtt_release(struct mqtt_client *c)
 {
     mqtt_refusals_end(c);
@@ -105,8 +92,8 @@ static bool is_drained(struct mqtt_client *c)
     if (broker_vhost_status(v).state == VHOST_FROZEN) {
         return true;  // No queue confirms any more, and the standby's last round needs the record.
     }
-    const bool keeps_receipts =
-        mqtt_session_outlasts_connection(c) && c->successor != MQTT_SUCCESSOR_HAS_BEGUN;
+    const bool keeps_receipts = mqtt_session_outlasts_connection(c) &&
+                                mqtt_takeover_successor(&c->takeover) != MQTT_SUCCESSOR_HAS_BEGUN;
     const uint64_t limit_ms = keeps_receipts && mqtt_has_unconfirmed_receipt(c) ? DRAIN_QOS2_MS : DRAIN_MS;
     const uint64_t until_ns = c->closed_at_ns + limit_ms * NS_PER_MS;
     if (mqtt_now_ns(c->service) >= until_ns) {

@@ -404,7 +404,8 @@ static bool gives_way_to(const struct mqtt_client *c, const Cluster__CourierHead
 static void take_over(struct mqtt_service *s, const struct visit *v)
 {
     s->peers.claimed_at = max_u64(s->peers.claimed_at, v->head.value);
-    for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c; c = c->same_key) {
+    for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c;
+         c = mqtt_takeover_next(&c->takeover)) {
         if (gives_way_to(c, &v->head)) {
             mqtt_give_way(c, MQTT_SUCCESSOR_WAITS);
         }
@@ -541,7 +542,8 @@ static bool must_wait(struct mqtt_service *s, struct visit *v)
     if (mqtt_round_is_running(&s->peers.welcome) && (welcomed == 0 || welcomed == v->head.asking_node)) {
         return true;
     }
-    for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c; c = c->same_key) {
+    for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c;
+         c = mqtt_takeover_next(&c->takeover)) {
         if (mqtt_is_closed(c) && !v->head.closes_nothing) {
             return true;
         }
@@ -579,8 +581,9 @@ static void give_up(struct mqtt_service *s, struct visit *v)
         return;
     }
     mqtt_wills_abandon(s, &v->key, v->head.closes_nothing);
-    for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c; c = c->same_key) {
-        if (c->successor == MQTT_SUCCESSOR_WAITS && !c->is_lasting) {
+    for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c;
+         c = mqtt_takeover_next(&c->takeover)) {
+        if (mqtt_takeover_successor(&c->takeover) == MQTT_SUCCESSOR_WAITS && !c->is_lasting) {
             mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
         }
     }

@@ -87,7 +87,7 @@ struct mqtt_service {
     size_t properties_bytes_max;  // As in struct client_message.
     enum metrics_protocol metrics[MQTT_VERSIONS];  // From 3.1 on.
     uint64_t turns;
-    struct map clients;            // The key of a session -> a chain of clients, by mqtt_client.same_key.
+    struct map clients;            // The key of a session -> a chain of clients, by mqtt_takeover_next.
     struct timer_heap timers;      // mqtt_client.steps.timer
     uint32_t ending_clients;       // They are closed, and have not reached MQTT_ENDED.
     bool is_stopping;              // The node is, so it leaves stored wills to others.

@@ -126,7 +126,6 @@ static void follow_stored_will(struct mqtt_client *c, const struct mqtt_session_
     }
 }
 
-// A record that a restore has written names no connection.
 void mqtt_session_record_changed(struct mqtt_client *c, const struct mqtt_session_record *record,
                                  uint64_t index)
 {
@@ -136,9 +135,8 @@ void mqtt_session_record_changed(struct mqtt_client *c, const struct mqtt_sessio
     if (c->state < MQTT_OPEN && is_of_another && record->will.len > 0) {
         c->request->has_seen_will = true;
     }
-    if (c->state >= MQTT_BEGINNING && is_of_another && record->connection != c->predecessor &&
-        record->connection != 0) {
-        mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
+    if (is_of_another) {
+        mqtt_takeover_note_owner(c, record->connection);
     }
     if (c->is_lasting && record && !is_of_another && mqtt_session_is_ended(record)) {
         state->expiry_s = 0;
@@ -434,7 +432,8 @@ static void on_given_up(void *ctx, const struct meta_result *result)
         state->retry_at_ns = mqtt_now_ns(c->service) + retry_longest_ns(RETRY_FAILED);
         return;
     }
-    if (result->rc != RC_OK && state->will.len > 0 && c->successor != MQTT_SUCCESSOR_HAS_BEGUN) {
+    if (result->rc != RC_OK && state->will.len > 0 &&
+        mqtt_takeover_successor(&c->takeover) != MQTT_SUCCESSOR_HAS_BEGUN) {
         struct mqtt_session_change change = change_of(c, NULL);
         change.will = buf_span(&state->will);
         struct mqtt_will *will = mqtt_will_begin(c->service, &change, NULL);
@@ -443,7 +442,8 @@ static void on_given_up(void *ctx, const struct meta_result *result)
         }
     }
     state->will.len = 0;
-    if (result->rc != RC_OK && state->will_place == MQTT_WILL_STORED && c->successor == MQTT_NO_SUCCESSOR) {
+    if (result->rc != RC_OK && state->will_place == MQTT_WILL_STORED &&
+        mqtt_takeover_successor(&c->takeover) == MQTT_NO_SUCCESSOR) {
         state->retry_at_ns = mqtt_now_ns(c->service) + retry_longest_ns(RETRY_FAILED);
         return;  // The record must still lose the will, or it would be published again.
     }
@@ -455,8 +455,8 @@ static bool will_waits_for_alarm(struct mqtt_client *c)
 {
     struct mqtt_session_state *state = &c->session_state;
     struct mqtt_service *s = c->service;
-    if (state->will.len == 0 || c->successor != MQTT_NO_SUCCESSOR || s->is_stopping ||
-        !mqtt_wills_must_wait(s, c->session.vhost_name)) {
+    if (state->will.len == 0 || mqtt_takeover_successor(&c->takeover) != MQTT_NO_SUCCESSOR ||
+        s->is_stopping || !mqtt_wills_must_wait(s, c->session.vhost_name)) {
         return false;
     }
     const bool has_alarm = session_service_alarms(s->sessions) != 0;
@@ -478,7 +478,7 @@ static bool will_waits_for_alarm(struct mqtt_client *c)
 static bool end_other_session(struct mqtt_client *c)
 {
     struct mqtt_session_state *state = &c->session_state;
-    if (c->successor == MQTT_SUCCESSOR_HAS_BEGUN) {
+    if (mqtt_takeover_successor(&c->takeover) == MQTT_SUCCESSOR_HAS_BEGUN) {
         drop_will(c, "its client has connected again before it could be published");
     } else if (state->final_writes == FINAL_WRITES_MAX) {
         drop_will(c, "the metadata store has had no majority for too long");
@@ -506,7 +506,8 @@ static bool end_other_session(struct mqtt_client *c)
 static bool will_waits_for_majority(struct mqtt_client *c)
 {
     struct mqtt_session_state *state = &c->session_state;
-    if (state->will.len == 0 || state->final_writes == 0 || c->successor != MQTT_NO_SUCCESSOR) {
+    if (state->will.len == 0 || state->final_writes == 0 ||
+        mqtt_takeover_successor(&c->takeover) != MQTT_NO_SUCCESSOR) {
         return false;
     }
     if (!is_time_to_retry(c)) {

@@ -31,7 +31,7 @@ void mqtt_check_invariants(const struct mqtt_client *c)
     assert(mqtt_is_closed(c) || c->was_accepted == (c->state == MQTT_OPEN));
     assert(!mqtt_is_closed(c) || c->conn.state >= CONNECTION_FINISHING);
     assert(c->state != MQTT_ENDED || c->conn.state >= CONNECTION_CLOSED);
-    assert(c->successor == MQTT_NO_SUCCESSOR || mqtt_is_closed(c));
+    assert(mqtt_takeover_successor(&c->takeover) == MQTT_NO_SUCCESSOR || mqtt_is_closed(c));
     assert(c->state >= MQTT_BEGINNING ||
            (c->subscriptions_count == 0 && !mqtt_session_is_saving(&c->session_state)));
     assert(c->state != MQTT_OPEN || !c->is_lasting ||

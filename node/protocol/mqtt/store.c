@@ -87,7 +87,7 @@ static void tell_of_session(struct mqtt_service *s, struct span key, const struc
     if (is_read && session.connection != 0) {
         mqtt_wills_note_owner(s, &record->key, session.connection);
     }
-    for (struct mqtt_client *c = map_get_bytes(&s->clients, key); c; c = c->same_key) {
+    for (struct mqtt_client *c = map_get_bytes(&s->clients, key); c; c = mqtt_takeover_next(&c->takeover)) {
         mqtt_session_record_changed(c, is_read ? &session : NULL, index);
     }
 }

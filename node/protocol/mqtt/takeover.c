@@ -171,7 +171,7 @@ static void load(struct mqtt_client *c)
         mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
         return;
     }
-    c->succession =
+    c->takeover.succession =
         feature_is_enabled(FEATURE_CONSUMER_SUCCESSION, session_service_level(c->service->sessions))
             ? own->version
             : 0;
@@ -273,7 +273,7 @@ static void take_record(struct mqtt_client *c, const struct earlier *e)
     r->is_present = e->keeps_queue || (is_continued && !needs_own_queue(e->record.subscriptions));
     c->is_lasting = r->is_present || mqtt_session_expiry_s(&c->session_state) > 0;
     mqtt_session_begin(c, needs_record(c));
-    c->predecessor = e->record.connection;
+    c->takeover.predecessor = e->record.connection;
     enter_stage(c, MQTT_BEGINNING);
     if (c->is_lasting && exceeds_limit(c, e->stored)) {
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is reached");
@@ -403,7 +403,7 @@ static void check(struct mqtt_client *c)
 void mqtt_take_over(struct mqtt_client *c)
 {
     struct map *clients = &c->service->clients;
-    c->same_key = map_get_bytes(clients, mqtt_key_span(&c->key));
+    c->takeover.same_key = map_get_bytes(clients, mqtt_key_span(&c->key));
     map_put_bytes(clients, mqtt_key_span(&c->key), c);
     enter_stage(c, MQTT_CHECKING);
     if (c->request->packet.connect.client_id.len > 0) {
@@ -414,18 +414,41 @@ void mqtt_take_over(struct mqtt_client *c)
     }
 }
 
+// ---- a later connection ----
+
+void mqtt_give_way(struct mqtt_client *c, enum mqtt_successor successor)
+{
+    if (!session_vhost(&c->session)) {
+        mqtt_close(c, MQTT_ADMINISTRATIVE, "the vhost is deleted");
+    }
+    c->service->counters[MQTT_COUNT_TAKEOVERS] += !mqtt_is_closed(c);
+    mqtt_close(c, MQTT_TAKEN_OVER, "another connection has its client id");
+    if (successor > c->takeover.successor) {
+        c->takeover.successor = successor;
+    }
+    mqtt_schedule(c);
+}
+
+// A record that a restore has written names no connection.
+void mqtt_takeover_note_owner(struct mqtt_client *c, uint64_t connection)
+{
+    if (c->state >= MQTT_BEGINNING && connection != c->takeover.predecessor && connection != 0) {
+        mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
+    }
+}
+
 // Accepts a client that was closed before it got so far.
 void mqtt_unregister(struct mqtt_client *c)
 {
     struct map *clients = &c->service->clients;
     struct mqtt_client *first = map_get_bytes(clients, mqtt_key_span(&c->key)), **at = &first;
     while (*at && *at != c) {
-        at = &(*at)->same_key;
+        at = &(*at)->takeover.same_key;
     }
     if (!*at) {
         return;
     }
-    *at = c->same_key;
+    *at = c->takeover.same_key;
     if (first) {
         map_put_bytes(clients, mqtt_key_span(&c->key), first);
     } else {
