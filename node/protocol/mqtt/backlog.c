@@ -363,7 +363,8 @@ void mqtt_backlog_await(struct mqtt_outbox *o, enum mqtt_way way)
     struct mqtt_client *c = o->client;
     // Shared subscriptions alone can keep the window full for ever.
     const bool uses_window = way == MQTT_BY_QUEUE_1 && c->own[way] && c->own[way]->unsettled > 0;
-    const bool lacks_room = !connection_has_room(&c->conn) || (uses_window && c->sent_count >= c->window);
+    const bool lacks_room =
+        !connection_has_room(&c->conn) || (uses_window && mqtt_window_is_full(&c->window));
     if (o->is_asking || o->uncounted > 0 || lacks_room) {
         return;
     }

@@ -12,6 +12,7 @@
 #include "node/protocol/mqtt/session_state.h"
 #include "node/protocol/mqtt/steps.h"
 #include "node/protocol/mqtt/takeover.h"
+#include "node/protocol/mqtt/window.h"
 #include "node/session/admission.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
@@ -118,10 +119,6 @@ struct mqtt_client {
     uint16_t keep_alive_s;
     uint32_t packet_bytes_max;
     uint32_t own_packet_bytes_max;  // The largest packet that the client may send.
-    uint32_t window;                // The most unacknowledged deliveries.
-    uint32_t window_max;            // What window.c may raise it to.
-    uint32_t window_owed;           // The acknowledgements that are still to come of the last full window,
-    uint64_t window_full_at_ns;     // and when it was full.
     bool was_accepted;              // It has reached MQTT_OPEN.
 
     // session_state.c
@@ -145,7 +142,6 @@ struct mqtt_client {
     struct mqtt_marks *marks;  // See overtaken.c. It is mostly NULL.
     struct map flights_by_id;
     uint64_t unsent_bytes;
-    uint32_t sent_count;         // Flights that count against `window`.
     struct list flights_by_age;  // All flights, oldest first. One that is sent again keeps its place.
     uint32_t inherited_count;
     struct map inherited;  // The fingerprints that the inherited flights and handovers had at first.
@@ -172,6 +168,7 @@ struct mqtt_client {
     struct mqtt_publishing publishing;        // publish.c
     struct mqtt_session_state session_state;  // session_state.c
     struct mqtt_takeover takeover;            // takeover.c
+    struct mqtt_window window;                // window.c
 };
 
 struct mqtt_request {
@@ -395,11 +392,6 @@ void mqtt_deliver_retained(struct mqtt_client *c, const struct mqtt_subscription
 // Pauses the sources that lack room, or whose turn it is not. Only the next function resumes them.
 void mqtt_deliveries_pause(struct mqtt_client *c);
 void mqtt_deliveries_turn(struct mqtt_client *c);
-
-// ---- window.c ----
-
-void mqtt_window_note_sent(struct mqtt_client *c);
-void mqtt_window_note_acknowledged(struct mqtt_client *c);
 
 // ---- flights.c ----
 

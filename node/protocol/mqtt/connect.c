@@ -164,9 +164,7 @@ static void read_settings(struct mqtt_client *c)
     const struct mqtt_settings *settings = &c->service->settings;
     const uint32_t implied_expiry_s = c->version == MQTT_5 || p->connect.is_clean ? 0 : UINT32_MAX;
     mqtt_session_set_expiry(c, mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, implied_expiry_s));
-    c->window_max =
-        min_u32(mqtt_properties_number(p->properties, MQTT_RECEIVE_MAX, UINT16_MAX), settings->window_max);
-    c->window = min_u32(c->window_max, settings->prefetch);
+    mqtt_window_init(c, mqtt_properties_number(p->properties, MQTT_RECEIVE_MAX, UINT16_MAX));
     c->packet_bytes_max = mqtt_properties_number(p->properties, MQTT_PACKET_SIZE_MAX, UINT32_MAX);
     c->packet_bytes_max = min_u32(c->packet_bytes_max, MQTT_VARINT_MAX);
     c->own_packet_bytes_max = settings->packet_bytes_max;

@@ -423,8 +423,8 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
         w.is_matched = false;
     }
     send_message(c, &m, &w, &origin);
-    if (w.is_matched && c->sent_count >= c->window) {
-        mqtt_pacing_note(c->service, m.id.connection, c->window);
+    if (w.is_matched && mqtt_window_is_full(&c->window)) {
+        mqtt_pacing_note(c->service, m.id.connection, mqtt_window_size(&c->window));
     }
 }
 
@@ -484,8 +484,9 @@ static uint32_t prefetch_of(const struct mqtt_client *c, bool is_shared, uint8_t
         return QOS0_PREFETCH;
     }
     return is_shared || mqtt_takeover_succession(&c->takeover) != 0
-               ? c->window
-               : max_u32(c->window, min_u32(c->inherited_count, c->service->settings.window_max));
+               ? mqtt_window_size(&c->window)
+               : max_u32(mqtt_window_size(&c->window),
+                         min_u32(c->inherited_count, c->service->settings.window_max));
 }
 
 struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,

@@ -80,7 +80,7 @@ void mqtt_fence_renew(struct mqtt_source *source)
     f->renewal = PROVING;
     f->version = stored_version(source);
     f->wait.done = on_proven;
-    subscription_set_prefetch(&source->consumer, source->client->window);
+    subscription_set_prefetch(&source->consumer, mqtt_window_size(&source->client->window));
     if (!queue_session_sync(source->consumer.queue, &f->wait)) {
         on_proven(&f->wait);
     }

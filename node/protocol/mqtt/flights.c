@@ -68,7 +68,7 @@ struct mqtt_flight {
     bool is_inherited;
     bool is_stored;   // It takes step 1.
     bool is_refused;  // It waits for refusal.c.
-    bool is_counted;  // In mqtt_client.sent_count.
+    bool is_counted;  // It has a place in the window.
 };
 
 static void move(struct mqtt_flight *f, enum state next)
@@ -85,7 +85,7 @@ static void give_up_id(struct mqtt_client *c, struct mqtt_flight *f)
     if (f->id != 0) {
         map_remove(&c->flights_by_id, f->id);
     }
-    c->sent_count -= f->is_counted;
+    mqtt_window_release(&c->window, f->is_counted);
     f->is_counted = false;
     f->id = 0;
 }
@@ -198,13 +198,12 @@ uint8_t mqtt_flight_inherited_qos(struct mqtt_client *c, const struct mqtt_origi
 
 static bool may_send(const struct mqtt_client *c, const struct mqtt_flight *f)
 {
-    return c->sent_count < c->window && mqtt_session_is_saved(&c->session_state, f->change);
+    return !mqtt_window_is_full(&c->window) && mqtt_session_is_saved(&c->session_state, f->change);
 }
 
 static void note_sent(struct mqtt_client *c, struct mqtt_flight *f)
 {
     f->is_counted = true;
-    c->sent_count++;
     mqtt_window_note_sent(c);
     list_add_tail(&c->flights, &f->link);
     mqtt_delivered(c);
@@ -294,7 +293,7 @@ static void send_pubrel(struct mqtt_client *c, uint16_t id, enum mqtt_reason rea
 static void release(struct mqtt_client *c, struct mqtt_flight *f)
 {
     move(f, RELEASED);
-    c->sent_count += !f->is_counted;
+    mqtt_window_take(&c->window, !f->is_counted);
     f->is_counted = true;
     send_pubrel(c, f->id, MQTT_SUCCESS);
 }

@@ -279,8 +279,8 @@ static void store_and_settle(struct mqtt_client *c)
     {
         struct handover *h = list_entry(item, struct handover, link);
         const bool may_advance = mqtt_source_is_member(h->origin.source);
-        const bool has_room =
-            begun < c->window && bytes < STORED_BYTES_MAX && c->refusable_bytes < c->conn.window;
+        const bool has_room = begun < mqtt_window_size(&c->window) && bytes < STORED_BYTES_MAX &&
+                              c->refusable_bytes < c->conn.window;
         if (h->state == WAITING && (!has_room || !may_advance)) {
             return;
         }

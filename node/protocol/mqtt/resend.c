@@ -357,7 +357,7 @@ bool mqtt_resend_advance(struct mqtt_outbox *o, struct mqtt_entry *e)
         return true;
     }
     // No further message comes to show the end, and the client may need one at QoS 0 before it acknowledges.
-    if (resend_of(e)->owed.fingerprint == ALL_REDELIVERED && o->client->sent_count >= o->client->window) {
+    if (resend_of(e)->owed.fingerprint == ALL_REDELIVERED && mqtt_window_is_full(&o->client->window)) {
         mqtt_resend_free(o, e);
         return true;
     }

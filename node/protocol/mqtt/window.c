@@ -9,12 +9,20 @@
 
 enum { QUICK_MS = 100, SLOW_MS = 1000 };
 
+void mqtt_window_init(struct mqtt_client *c, uint32_t receive_max)
+{
+    struct mqtt_window *w = &c->window;
+    const struct mqtt_settings *settings = &c->service->settings;
+    w->size_max = min_u32(receive_max, settings->window_max);
+    w->size = min_u32(w->size_max, settings->prefetch);
+}
+
 static void resize(struct mqtt_client *c, uint32_t window)
 {
-    if (window == c->window) {
+    if (window == c->window.size) {
         return;
     }
-    c->window = window;
+    c->window.size = window;
     uint32_t pos = 0;
     for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
         if (source != c->own[0]) {
@@ -25,21 +33,24 @@ static void resize(struct mqtt_client *c, uint32_t window)
 
 void mqtt_window_note_sent(struct mqtt_client *c)
 {
-    if (c->window_owed == 0 && c->sent_count >= c->window && c->window_max > c->service->settings.prefetch) {
-        c->window_owed = c->window;
-        c->window_full_at_ns = mqtt_now_ns(c->service);
+    struct mqtt_window *w = &c->window;
+    w->used++;
+    if (w->owed == 0 && w->used >= w->size && w->size_max > c->service->settings.prefetch) {
+        w->owed = w->size;
+        w->full_at_ns = mqtt_now_ns(c->service);
     }
 }
 
 void mqtt_window_note_acknowledged(struct mqtt_client *c)
 {
-    if (c->window_owed == 0 || --c->window_owed > 0) {
+    struct mqtt_window *w = &c->window;
+    if (w->owed == 0 || --w->owed > 0) {
         return;
     }
-    const uint64_t took_ms = (mqtt_now_ns(c->service) - c->window_full_at_ns) / NS_PER_MS;
+    const uint64_t took_ms = (mqtt_now_ns(c->service) - w->full_at_ns) / NS_PER_MS;
     if (took_ms < QUICK_MS) {
-        resize(c, min_u32(2 * c->window, c->window_max));
+        resize(c, min_u32(2 * w->size, w->size_max));
     } else if (took_ms >= SLOW_MS) {
-        resize(c, max_u32(c->window / 2, c->service->settings.prefetch));
+        resize(c, max_u32(w->size / 2, c->service->settings.prefetch));
     }
 }
