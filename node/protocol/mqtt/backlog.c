@@ -82,7 +82,7 @@ void mqtt_backlog_free(struct mqtt_outbox *o, struct mqtt_entry *e)
 
 static bool end_if_sent(struct mqtt_outbox *o, struct backlog *b)
 {
-    if (o->passed[b->way] < b->end || !list_is_empty(&o->client->unsent)) {
+    if (o->passed[b->way] < b->end || mqtt_flights_have_unsent(&o->client->flights)) {
         return false;
     }
     o->client->has_one_way |= b->has_old_copies;

@@ -7,6 +7,7 @@
 #include "node/base/minmax.h"
 #include "node/broker/vhosts.h"
 #include "node/connection/connection.h"
+#include "node/protocol/mqtt/flights.h"
 #include "node/protocol/mqtt/publish.h"
 #include "node/protocol/mqtt/service.h"
 #include "node/protocol/mqtt/session_state.h"
@@ -134,25 +135,16 @@ struct mqtt_client {
     uint32_t ending_sources;
 
     // deliver.c and flights.c
-    struct list unsent, flights;  // struct mqtt_flight
-    struct list handovers;        // See handover.h.
-    struct list refusable;        // See refusal.h.
+    struct list handovers;  // See handover.h.
+    struct list refusable;  // See refusal.h.
     uint64_t refusable_bytes;
     struct list fences;        // See fence.h.
     struct mqtt_marks *marks;  // See overtaken.c. It is mostly NULL.
-    struct map flights_by_id;
-    uint64_t unsent_bytes;
-    struct list flights_by_age;  // All flights, oldest first. One that is sent again keeps its place.
-    uint32_t inherited_count;
-    struct map inherited;  // The fingerprints that the inherited flights and handovers had at first.
     struct map
         own_aliases;  // Topic -> the alias that the client has been given for it, as a number in the pointer.
     uint32_t own_aliases_max;
-    uint16_t last_id;
     bool has_unsent_copies;       // As MQTT_HAS_UNSENT.
     bool has_unsettled;           // As MQTT_HAS_UNSETTLED.
-    bool has_stale_flights;       // The inherited ones are not from the end of their connection.
-    bool has_releases;            // A flight may be ready for its PUBREL.
     bool has_untaken;             // A source may have `untaken_bytes`.
     bool has_one_way;             // No message comes by two ways (old_copies.c).
     uint8_t leftover_ways;        // These may hold messages of a subscription that has ended.
@@ -169,6 +161,7 @@ struct mqtt_client {
     struct mqtt_session_state session_state;  // session_state.c
     struct mqtt_takeover takeover;            // takeover.c
     struct mqtt_window window;                // window.c
+    struct mqtt_flights flights;              // flights.c
 };
 
 struct mqtt_request {
@@ -385,48 +378,12 @@ uint64_t mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const 
 // For a direct message that the outbox has kept, with its own header.
 void mqtt_deliver_held(struct mqtt_client *c, const struct queue_message *held);
 void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message *stored);
-struct mqtt_origin;
 // Also for a message of handover.h. `sub` is NULL if it has ended.
 void mqtt_deliver_retained(struct mqtt_client *c, const struct mqtt_subscription *sub,
                            const struct mqtt_message *m, const struct mqtt_origin *origin);
 // Pauses the sources that lack room, or whose turn it is not. Only the next function resumes them.
 void mqtt_deliveries_pause(struct mqtt_client *c);
 void mqtt_deliveries_turn(struct mqtt_client *c);
-
-// ---- flights.c ----
-
-// Where a delivery came from. `source` is NULL for a retained message.
-struct mqtt_origin {
-    struct mqtt_source *source;
-    struct mqtt_client *owed_to;  // Set for a retained or shared message that the session keeps.
-    uint64_t number;
-    uint64_t fingerprint;  // Recognizes the message when it is delivered again. 0 if nothing will.
-    bool is_redelivered;
-    bool is_unsettled;  // The session has taken it from a shared queue, which may still have it.
-    bool is_unique;     // No other message has its fingerprint.
-    uint16_t id;        // The packet id that every connection gives it at QoS 1, or 0.
-};
-uint16_t mqtt_queued_id(const struct mqtt_source *source, uint64_t position);  // Gives such an id.
-void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how);
-// Sends a PUBLISH at QoS 1 or 2 as soon as it may, and gives it its packet id.
-void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const struct mqtt_origin *origin);
-void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p);  // PUBACK, PUBREC or PUBCOMP.
-void mqtt_flight_end_refused(struct mqtt_client *c, uint16_t id);          // See refusal.h.
-// Keeps a message at QoS 0 in the order of its queue or scan. Returns false if no earlier one is unsent.
-bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
-                            const struct mqtt_source *source);
-// The QoS at which an earlier connection has sent the message, or 0. `is_received` says that PUBREC has come.
-uint8_t mqtt_flight_inherited_qos(struct mqtt_client *c, const struct mqtt_origin *origin, bool *is_received);
-typedef void mqtt_flight_fn(void *ctx, uint64_t fingerprint, bool is_received);
-void mqtt_flights_each(const struct mqtt_client *c, mqtt_flight_fn *each, void *ctx);  // Oldest first.
-void mqtt_charge_withheld(struct mqtt_client *c);  // For the unsent packets and the outbox's messages.
-// For a closed client: forgets the packet ids of retained messages that it has never been sent.
-void mqtt_flights_forget_retained(struct mqtt_client *c);
-void mqtt_flights_turn(struct mqtt_client *c);
-void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source *source);
-void mqtt_flights_put(const struct mqtt_client *c, struct buf *to);
-void mqtt_flights_load(struct mqtt_client *c, struct span stored);
-void mqtt_flights_deinit(struct mqtt_client *c);
 
 // held.c. These are for struct connection_ops.
 void mqtt_look_ahead(struct connection *conn, struct span input);

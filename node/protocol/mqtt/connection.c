@@ -268,17 +268,13 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     mqtt_steps_init(c);
     list_init(&c->fanout_link);
     list_init(&c->subscriptions);
-    list_init(&c->unsent);
+    mqtt_flights_init(c);
     list_init(&c->handovers);
     list_init(&c->refusable);
     list_init(&c->fences);
-    list_init(&c->flights);
-    list_init(&c->flights_by_age);
     mqtt_publish_init(c);
     map_init_u64(&c->sources);
     map_init_bytes(&c->own_aliases);
-    map_init_u64(&c->flights_by_id);
-    map_init_u64(&c->inherited);
     map_init_u64(&c->delivered);
     session_init(&c->session, s->sessions, mqtt_session_protocol(0, peer->is_websocket), peer);
     c->session.handshake_ms = s->settings.login_timeout_ms;

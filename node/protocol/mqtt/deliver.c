@@ -208,7 +208,7 @@ static bool is_too_slow(struct mqtt_client *c)
     const struct mqtt_service *s = c->service;
     const size_t waiting = connection_output_waiting(&c->conn);
     if (s->settings.waiting_direct_max == 0) {
-        return waiting + c->unsent_bytes >= c->conn.window;
+        return waiting + mqtt_flights_unsent_bytes(&c->flights) >= c->conn.window;
     }
     c->waiting_since_turn = c->waiting_direct == 0 ? s->turns : c->waiting_since_turn;
     return (c->waiting_direct >= s->settings.waiting_direct_max && c->waiting_since_turn != s->turns) ||
@@ -289,7 +289,8 @@ static bool is_paused(const struct mqtt_source *source)
 
 static unsigned ways_to_pause(const struct mqtt_client *c)
 {
-    if (c->state != MQTT_OPEN || !connection_has_room(&c->conn) || c->unsent_bytes >= c->conn.window) {
+    if (c->state != MQTT_OPEN || !connection_has_room(&c->conn) ||
+        mqtt_flights_unsent_bytes(&c->flights) >= c->conn.window) {
         return MQTT_ALL_WAYS;
     }
     return MQTT_ALL_WAYS & ~mqtt_outbox_open_ways(c);
@@ -486,7 +487,7 @@ static uint32_t prefetch_of(const struct mqtt_client *c, bool is_shared, uint8_t
     return is_shared || mqtt_takeover_succession(&c->takeover) != 0
                ? mqtt_window_size(&c->window)
                : max_u32(mqtt_window_size(&c->window),
-                         min_u32(c->inherited_count, c->service->settings.window_max));
+                         min_u32(mqtt_flights_inherited_count(&c->flights), c->service->settings.window_max));
 }
 
 struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,
@@ -551,7 +552,7 @@ void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_a
 {
     struct mqtt_client *c = source->client;
     map_remove(&c->sources, (uintptr_t)source);
-    if (gives_back(source) && (is_paused(source) || !list_is_empty(&c->unsent))) {
+    if (gives_back(source) && (is_paused(source) || mqtt_flights_have_unsent(&c->flights))) {
         subscription_revoke(&source->consumer);  // What is marked as redelivered is not sent at QoS 0.
     }
     mqtt_outbox_forget_source(source);

@@ -6,7 +6,7 @@
 // The spans lie behind this struct.
 struct held {
     struct list link;
-    size_t bytes;  // They count in mqtt_client.unsent_bytes.
+    size_t bytes;  // They count in mqtt_flights_unsent_bytes.
     uint64_t
         write;  // The number of the first write that began after it came, or 0 if it only keeps its place.
     struct queue_message message;
@@ -104,16 +104,14 @@ bool mqtt_fence_holds(struct mqtt_source *source, const struct queue_message *m,
     *h = (struct held){
         .bytes = bytes, .write = needs_fence ? f->begun + 1 : 0, .message = mqtt_copy_delivery(h + 1, m)};
     list_add_tail(&f->held, &h->link);
-    c->unsent_bytes += bytes;
-    mqtt_charge_withheld(c);
+    mqtt_flights_add_unsent(c, bytes);
     return true;
 }
 
 static void unhold(struct mqtt_client *c, struct held *h)
 {
     list_remove(&h->link);
-    c->unsent_bytes -= h->bytes;
-    mqtt_charge_withheld(c);
+    mqtt_flights_remove_unsent(c, h->bytes);
 }
 
 static void on_written(void *ctx, const struct meta_result *result)

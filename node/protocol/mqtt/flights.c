@@ -31,7 +31,7 @@ enum { FIRST_SHARED_ID = 1 << 14, FIRST_QUEUED_ID = 1 << 15 };
 
 // Those that are stored have the values of mqtt_record.h.
 enum state {
-    SENT,      // Or in mqtt_client.unsent.
+    SENT,      // Or in mqtt_client.flights.unsent.
     RECEIVED,  // PUBREC has come, or a PUBACK that has to be stored.
     SETTLED,   // The queue has its acknowledgement.
     SYNCING,   // The source is waiting for the proof of that.
@@ -54,7 +54,7 @@ static const uint32_t MOVES[] = {
 
 struct mqtt_flight {
     struct list link;
-    struct list age_link;  // mqtt_client.flights_by_age
+    struct list age_link;  // mqtt_client.flights.by_age
     struct mqtt_origin origin;
     uint64_t change;        // The next step waits until this change of the session is stored.
     struct buf packet;      // While it is unsent.
@@ -83,7 +83,7 @@ static void move(struct mqtt_flight *f, enum state next)
 static void give_up_id(struct mqtt_client *c, struct mqtt_flight *f)
 {
     if (f->id != 0) {
-        map_remove(&c->flights_by_id, f->id);
+        map_remove(&c->flights.by_id, f->id);
     }
     mqtt_window_release(&c->window, f->is_counted);
     f->is_counted = false;
@@ -93,7 +93,19 @@ static void give_up_id(struct mqtt_client *c, struct mqtt_flight *f)
 void mqtt_charge_withheld(struct mqtt_client *c)
 {
     const uint64_t early_bytes = c->outbox ? c->outbox->early_bytes : 0;
-    connection_keep_withheld(&c->conn, c->unsent_bytes + c->refusable_bytes + early_bytes);
+    connection_keep_withheld(&c->conn, c->flights.unsent_bytes + c->refusable_bytes + early_bytes);
+}
+
+void mqtt_flights_add_unsent(struct mqtt_client *c, uint64_t bytes)
+{
+    c->flights.unsent_bytes += bytes;
+    mqtt_charge_withheld(c);
+}
+
+void mqtt_flights_remove_unsent(struct mqtt_client *c, uint64_t bytes)
+{
+    c->flights.unsent_bytes -= bytes;
+    mqtt_charge_withheld(c);
 }
 
 static void keep_packet(struct mqtt_client *c, struct mqtt_flight *f, const struct mqtt_publish *p)
@@ -104,7 +116,7 @@ static void keep_packet(struct mqtt_client *c, struct mqtt_flight *f, const stru
     } else {
         mqtt_put_publish(&f->packet, c->version, p);
     }
-    c->unsent_bytes += f->packet.len + spill_length(f->payload);
+    c->flights.unsent_bytes += f->packet.len + spill_length(f->payload);
     mqtt_charge_withheld(c);
 }
 
@@ -113,7 +125,8 @@ static void drop_packet(struct mqtt_client *c, struct mqtt_flight *f)
     if (f->packet.len == 0) {
         return;
     }
-    c->unsent_bytes -= f->packet.len + spill_length(f->payload) + spill_length(f->later_spill) + f->later.len;
+    c->flights.unsent_bytes -=
+        f->packet.len + spill_length(f->payload) + spill_length(f->later_spill) + f->later.len;
     connection_release_withheld(&c->conn, &f->payload);
     connection_release_withheld(&c->conn, &f->later_spill);
     buf_deinit(&f->later);
@@ -127,7 +140,7 @@ static void flight_free(struct mqtt_client *c, struct mqtt_flight *f)
 {
     give_up_id(c, f);
     drop_packet(c, f);
-    c->inherited_count -= f->is_inherited;
+    c->flights.inherited_count -= f->is_inherited;
     list_remove(&f->link);
     list_remove(&f->age_link);
     free(f);
@@ -167,18 +180,18 @@ uint16_t mqtt_queued_id(const struct mqtt_source *source, uint64_t position)
 static bool is_of_equal_message(const struct mqtt_client *c, const struct mqtt_flight *f,
                                 const struct mqtt_origin *origin)
 {
-    return c->has_stale_flights && !origin->is_unique && origin->id != 0 && f->id >= FIRST_SHARED_ID &&
+    return c->flights.are_stale && !origin->is_unique && origin->id != 0 && f->id >= FIRST_SHARED_ID &&
            f->id != origin->id;
 }
 
 // A message that has come back from a backup is not marked as redelivered.
 static struct mqtt_flight *find_inherited(struct mqtt_client *c, const struct mqtt_origin *origin)
 {
-    if (c->inherited_count == 0 || !(origin->is_redelivered || origin->is_unique) ||
-        !map_get(&c->inherited, origin->fingerprint)) {
+    if (c->flights.inherited_count == 0 || !(origin->is_redelivered || origin->is_unique) ||
+        !map_get(&c->flights.inherited, origin->fingerprint)) {
         return NULL;
     }
-    list_each(item, &c->flights)
+    list_each(item, &c->flights.sent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->is_inherited && f->origin.fingerprint == origin->fingerprint &&
@@ -205,18 +218,18 @@ static void note_sent(struct mqtt_client *c, struct mqtt_flight *f)
 {
     f->is_counted = true;
     mqtt_window_note_sent(c);
-    list_add_tail(&c->flights, &f->link);
+    list_add_tail(&c->flights.sent, &f->link);
     mqtt_delivered(c);
 }
 
 static uint16_t next_free_id(struct mqtt_client *c)
 {
-    const bool spares_ranges = c->is_lasting && map_count(&c->flights_by_id) < FIRST_SHARED_ID / 2;
+    const bool spares_ranges = c->is_lasting && map_count(&c->flights.by_id) < FIRST_SHARED_ID / 2;
     const uint16_t id_max = spares_ranges ? FIRST_SHARED_ID - 1 : UINT16_MAX;
     do {
-        c->last_id = c->last_id < id_max ? (uint16_t)(c->last_id + 1) : 1;
-    } while (map_get(&c->flights_by_id, c->last_id));
-    return c->last_id;
+        c->flights.last_id = c->flights.last_id < id_max ? (uint16_t)(c->flights.last_id + 1) : 1;
+    } while (map_get(&c->flights.by_id, c->flights.last_id));
+    return c->flights.last_id;
 }
 
 // For a message at QoS 1. `holder` is the flight that has its id, or NULL.
@@ -236,16 +249,16 @@ static bool needs_stored_id(const struct mqtt_client *c, const struct mqtt_origi
 static struct mqtt_flight *flight_create(struct mqtt_client *c, uint8_t qos, const struct mqtt_origin *origin)
 {
     const uint16_t id = qos == 1 ? origin->id : 0;
-    struct mqtt_flight *holder = id != 0 ? map_get(&c->flights_by_id, id) : NULL;
-    if (holder && holder->is_inherited && holder->qos == 1 && c->has_stale_flights &&
+    struct mqtt_flight *holder = id != 0 ? map_get(&c->flights.by_id, id) : NULL;
+    if (holder && holder->is_inherited && holder->qos == 1 && c->flights.are_stale &&
         origin->is_redelivered) {
         flight_free(c, holder);  // Its message would have come first, so it has been acknowledged.
         holder = NULL;
     }
     struct mqtt_flight *f = mem_zalloc(sizeof(*f));
     f->id = id != 0 && !holder ? id : next_free_id(c);
-    map_put(&c->flights_by_id, f->id, f);
-    list_add_tail(&c->flights_by_age, &f->age_link);
+    map_put(&c->flights.by_id, f->id, f);
+    list_add_tail(&c->flights.by_age, &f->age_link);
     f->qos = qos;
     f->is_stored = qos == 2 || needs_stored_id(c, origin, holder);
     f->change = f->is_stored ? mqtt_session_changed(c) : 0;
@@ -256,7 +269,7 @@ void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const stru
 {
     struct mqtt_flight *f = find_inherited(c, origin);
     assert(!f || f->state == SENT);
-    if (!f && map_count(&c->flights_by_id) == UINT16_MAX) {
+    if (!f && map_count(&c->flights.by_id) == UINT16_MAX) {
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "all packet ids are in use");
         return;
     }
@@ -264,7 +277,7 @@ void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const stru
     if (f) {
         list_remove(&f->link);
         f->is_inherited = false;
-        c->inherited_count--;
+        c->flights.inherited_count--;
     } else {
         f = flight_create(c, p->qos, origin);
     }
@@ -273,12 +286,12 @@ void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const stru
     p->id = f->id;
     p->qos = f->qos;
     p->is_duplicate = is_redelivered;
-    if (list_is_empty(&c->unsent) && may_send(c, f)) {
+    if (list_is_empty(&c->flights.unsent) && may_send(c, f)) {
         mqtt_send_publish(c, p);
         note_sent(c, f);
     } else {
         keep_packet(c, f, p);
-        list_add_tail(&c->unsent, &f->link);
+        list_add_tail(&c->flights.unsent, &f->link);
     }
 }
 
@@ -301,7 +314,7 @@ static void release(struct mqtt_client *c, struct mqtt_flight *f)
 static void release_synced(struct mqtt_source *source)
 {
     struct mqtt_client *c = source->client;
-    list_each(item, &c->flights)
+    list_each(item, &c->flights.sent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->state == SYNCING && f->origin.source == source) {
@@ -316,13 +329,13 @@ static void on_synced(struct queue_wait *w)
 {
     struct mqtt_source *source = container_of(w, struct mqtt_source, wait);
     mqtt_source_move(source, MQTT_SOURCE_SYNCED);
-    source->client->has_releases = true;
+    source->client->flights.has_releases = true;
     mqtt_schedule(source->client);
 }
 
 static void start_sync(struct mqtt_source *source)
 {
-    list_each(item, &source->client->flights)
+    list_each(item, &source->client->flights.sent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->state == SETTLED && f->origin.source == source) {
@@ -338,12 +351,12 @@ static void start_sync(struct mqtt_source *source)
 
 static void advance_releases(struct mqtt_client *c)
 {
-    c->has_releases = false;
-    list_each(item, &c->flights)
+    c->flights.has_releases = false;
+    list_each(item, &c->flights.sent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->state == RECEIVED && !mqtt_session_is_saved(&c->session_state, f->change)) {
-            c->has_releases = true;
+            c->flights.has_releases = true;
         } else if (f->state == RECEIVED && f->qos == 1) {
             mqtt_settle(&f->origin, QUEUE_ACK);
             flight_free(c, f);
@@ -356,7 +369,7 @@ static void advance_releases(struct mqtt_client *c)
             }
         }
     }
-    list_each(item, &c->flights)
+    list_each(item, &c->flights.sent)
     {
         const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         struct mqtt_source *source = f->origin.source;
@@ -382,15 +395,16 @@ static bool may_be_in_queue(const struct mqtt_client *c, const struct mqtt_fligh
 {
     const uint64_t fingerprint = f->origin.fingerprint;
     return f->is_inherited || f->origin.is_unsettled ||
-           (mqtt_is_handed_over(fingerprint) && map_get(&c->inherited, fingerprint));
+           (mqtt_is_handed_over(fingerprint) && map_get(&c->flights.inherited, fingerprint));
 }
 
 static void drop_oldest(struct mqtt_client *c, enum state state)
 {
-    list_each(item, &c->flights)
+    list_each(item, &c->flights.sent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
-        if (f->state == state && c->inherited_count > c->service->settings.window_max + INHERITED_SPARE) {
+        if (f->state == state &&
+            c->flights.inherited_count > c->service->settings.window_max + INHERITED_SPARE) {
             flight_free(c, f);
         }
     }
@@ -399,7 +413,7 @@ static void drop_oldest(struct mqtt_client *c, enum state state)
 // This may free the flight.
 static void keep_fingerprint(struct mqtt_client *c, struct mqtt_flight *f)
 {
-    c->inherited_count += !f->is_inherited;
+    c->flights.inherited_count += !f->is_inherited;
     f->is_inherited = true;
     give_up_id(c, f);
     move(f, COMPLETE);
@@ -421,14 +435,14 @@ static void end_refused(struct mqtt_client *c, struct mqtt_flight *f)
 
 void mqtt_flight_end_refused(struct mqtt_client *c, uint16_t id)
 {
-    struct mqtt_flight *f = map_get(&c->flights_by_id, id);
+    struct mqtt_flight *f = map_get(&c->flights.by_id, id);
     assert(f && f->is_refused);
     end_refused(c, f);
 }
 
 void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
 {
-    struct mqtt_flight *f = map_get(&c->flights_by_id, p->id);
+    struct mqtt_flight *f = map_get(&c->flights.by_id, p->id);
     f = f && f->packet.len == 0 && f->qos == (p->type == MQTT_PUBACK ? 1 : 2) ? f : NULL;
     const bool is_refusal = p->reason >= MQTT_FAILED;
     if (p->type == MQTT_PUBREC && !is_refusal && (!f || f->state == RELEASED)) {
@@ -442,7 +456,7 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
             f->origin.owed_to = NULL;
         }
         f->change = mqtt_session_changed(c);
-        c->has_releases = true;
+        c->flights.has_releases = true;
     } else if (p->type == MQTT_PUBCOMP && may_be_in_queue(c, f)) {
         keep_fingerprint(c, f);
     } else if (is_refusal && p->type != MQTT_PUBCOMP) {
@@ -476,12 +490,13 @@ bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
 {
     assert(p->qos == 0);
     const bool may_be_direct = !source && !c->is_lasting;
-    for (struct list *item = c->unsent.prev; !may_be_direct && item != &c->unsent; item = item->prev) {
+    for (struct list *item = c->flights.unsent.prev; !may_be_direct && item != &c->flights.unsent;
+         item = item->prev) {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->origin.source == source) {
             const size_t before = f->later.len;
             mqtt_put_publish(&f->later, c->version, p);
-            c->unsent_bytes += f->later.len - before;
+            c->flights.unsent_bytes += f->later.len - before;
             spill_later(c, f);
             mqtt_charge_withheld(c);
             return true;
@@ -492,10 +507,10 @@ bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
 
 void mqtt_flights_turn(struct mqtt_client *c)
 {
-    if (c->has_releases) {
+    if (c->flights.has_releases) {
         advance_releases(c);
     }
-    list_each(item, &c->unsent)
+    list_each(item, &c->flights.unsent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (!may_send(c, f)) {
@@ -514,7 +529,7 @@ void mqtt_flights_turn(struct mqtt_client *c)
 // The queue will deliver these messages again, to this session or to another member of a shared subscription.
 void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source *source)
 {
-    list_each(item, &c->unsent)
+    list_each(item, &c->flights.unsent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->origin.source == source && f->origin.is_redelivered && mqtt_is_closed(c)) {
@@ -524,7 +539,7 @@ void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source 
             flight_free(c, f);
         }
     }
-    list_each(item, &c->flights)
+    list_each(item, &c->flights.sent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->origin.source == source) {
@@ -535,14 +550,14 @@ void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source 
             if (f->state == SETTLED || f->state == SYNCING) {
                 move(f, RECEIVED);
             }
-            c->has_releases = true;
+            c->flights.has_releases = true;
         }
     }
 }
 
 void mqtt_flights_forget_retained(struct mqtt_client *c)
 {
-    list_each(item, &c->unsent)
+    list_each(item, &c->flights.unsent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->origin.owed_to && !f->origin.is_redelivered) {
@@ -555,7 +570,7 @@ void mqtt_flights_forget_retained(struct mqtt_client *c)
 
 void mqtt_flights_put(const struct mqtt_client *c, struct buf *to)
 {
-    list_each(item, &c->flights_by_age)
+    list_each(item, &c->flights.by_age)
     {
         const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, age_link);
         if (f->qos == 1 && f->state == RECEIVED) {
@@ -578,36 +593,57 @@ void mqtt_flights_load(struct mqtt_client *c, struct span stored)
         f->origin.fingerprint = reader_u64(&r);
         f->is_inherited = true;
         f->is_stored = f->id < FIRST_SHARED_ID && mqtt_routes_one_way(c->service);
-        c->inherited_count++;
-        map_put(&c->inherited, f->origin.fingerprint, c);
-        list_add_tail(&c->flights, &f->link);
-        list_add_tail(&c->flights_by_age, &f->age_link);
+        c->flights.inherited_count++;
+        map_put(&c->flights.inherited, f->origin.fingerprint, c);
+        list_add_tail(&c->flights.sent, &f->link);
+        list_add_tail(&c->flights.by_age, &f->age_link);
         if (f->id != 0) {
-            map_put(&c->flights_by_id, f->id, f);
-            c->last_id = f->id < FIRST_SHARED_ID ? f->id : c->last_id;
+            map_put(&c->flights.by_id, f->id, f);
+            c->flights.last_id = f->id < FIRST_SHARED_ID ? f->id : c->flights.last_id;
         }
     }
     drop_oldest(c, COMPLETE);
     drop_oldest(c, SENT);
-    c->has_releases = true;
+    c->flights.has_releases = true;
+}
+
+void mqtt_flights_inherit_handover(struct mqtt_client *c, uint64_t fingerprint)
+{
+    map_put(&c->flights.inherited, fingerprint, c);
+}
+
+void mqtt_flights_mark_stale(struct mqtt_client *c)
+{
+    c->flights.are_stale = true;
 }
 
 void mqtt_flights_each(const struct mqtt_client *c, mqtt_flight_fn *each, void *ctx)
 {
-    list_each(item, &c->flights_by_age)
+    list_each(item, &c->flights.by_age)
     {
         const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, age_link);
         each(ctx, f->origin.fingerprint, f->state != SENT);
     }
 }
 
+// ---- the beginning and the end ----
+
+void mqtt_flights_init(struct mqtt_client *c)
+{
+    list_init(&c->flights.unsent);
+    list_init(&c->flights.sent);
+    list_init(&c->flights.by_age);
+    map_init_u64(&c->flights.by_id);
+    map_init_u64(&c->flights.inherited);
+}
+
 void mqtt_flights_deinit(struct mqtt_client *c)
 {
-    list_splice(&c->flights, &c->unsent);
-    list_each(item, &c->flights)
+    list_splice(&c->flights.sent, &c->flights.unsent);
+    list_each(item, &c->flights.sent)
     {
         flight_free(c, list_entry(item, struct mqtt_flight, link));
     }
-    map_deinit(&c->flights_by_id);
-    map_deinit(&c->inherited);
+    map_deinit(&c->flights.by_id);
+    map_deinit(&c->flights.inherited);
 }

@@ -43,7 +43,7 @@ struct handover {
     uint64_t change;    // While it is PINNING, for mqtt_session_is_saved.
     bool is_offered;    // A write of the session has had it.
     bool is_in_record;  // Such a write has succeeded.
-    struct buf record;  // As that of a retained message. It counts in mqtt_client.unsent_bytes until SENT.
+    struct buf record;  // As that of a retained message. It counts in mqtt_flights_unsent_bytes until SENT.
     struct buf stored;  // What the session keeps: the same, its head, or nothing.
     struct buf queue;   // The name of the shared queue.
     struct queue_wait wait;
@@ -66,8 +66,7 @@ static struct mqtt_retained_head head_of(const struct buf *record)
 
 static void release_record(struct handover *h)
 {
-    h->client->unsent_bytes -= h->record.len;
-    mqtt_charge_withheld(h->client);
+    mqtt_flights_remove_unsent(h->client, h->record.len);
 }
 
 static void destroy(struct handover *h)
@@ -213,8 +212,7 @@ bool mqtt_handover_begin(const struct mqtt_origin *origin, const struct mqtt_mes
     list_add_tail(&c->handovers, &h->link);
     buf_span_bytes(&h->queue, origin->source->consumer.queue_name);
     mqtt_retained_put(&h->record, vhost, m);
-    c->unsent_bytes += h->record.len;
-    mqtt_charge_withheld(c);
+    mqtt_flights_add_unsent(c, h->record.len);
     return true;
 }
 

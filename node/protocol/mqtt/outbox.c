@@ -86,7 +86,7 @@ static unsigned ways_in_turn(const struct mqtt_outbox *o)
     if (first && first->kind == MQTT_RESEND_QUEUED) {
         return MQTT_WAY(MQTT_BY_QUEUE_1);
     }
-    if (o->awaits_unsent && !list_is_empty(&o->client->unsent)) {
+    if (o->awaits_unsent && mqtt_flights_have_unsent(&o->client->flights)) {
         return 0;  // A packet at QoS 0 would overtake those.
     }
     if (!first) {
@@ -103,7 +103,7 @@ static bool lets_shared_pass(const struct mqtt_outbox *o)
     if (first && (first->kind == MQTT_RESEND_QUEUED || first->kind == MQTT_RESEND_RETAINED)) {
         return false;
     }
-    return list_is_empty(&o->client->unsent);
+    return !mqtt_flights_have_unsent(&o->client->flights);
 }
 
 unsigned mqtt_outbox_open_ways(const struct mqtt_client *c)
@@ -267,7 +267,7 @@ void mqtt_outbox_forget_source(struct mqtt_source *source)
 
 static bool advance(struct mqtt_outbox *o)
 {
-    o->awaits_unsent &= !list_is_empty(&o->client->unsent);
+    o->awaits_unsent &= mqtt_flights_have_unsent(&o->client->flights);
     if (deliver_early(o)) {
         return true;
     }
@@ -391,7 +391,7 @@ static void load_entry(struct loading *l, const struct mqtt_owed *owed)
         mqtt_scan_load(sub, owed);
     } else if (map_get(&l->retained, owed->fingerprint) && mqtt_is_handed_over(owed->fingerprint)) {
         l->client->has_unsettled = true;
-        map_put(&l->client->inherited, owed->fingerprint, l->client);
+        mqtt_flights_inherit_handover(l->client, owed->fingerprint);
         load_resend(l, owed->fingerprint, false);
     } else if (sub && map_get(&l->retained, owed->fingerprint)) {
         load_resend(l, owed->fingerprint, false);  // It was still waiting for the window.

@@ -93,7 +93,7 @@ void mqtt_resend_add(struct mqtt_client *c, uint64_t fingerprint, const struct m
 void mqtt_resend_add_unstored(struct mqtt_client *c)
 {
     struct mqtt_outbox *o = mqtt_outbox_of(c);
-    c->has_stale_flights = true;
+    mqtt_flights_mark_stale(c);
     o->lacks_flights = true;
     if (o->missed_ways == 0) {
         mqtt_resend_add(c, ALL_REDELIVERED, NULL, NULL);
@@ -331,7 +331,8 @@ static bool advance_retained(struct mqtt_outbox *o, struct resend *r)
 {
     struct mqtt_client *c = o->client;
     assert(o->is_pinning == (r->state == PINNING));
-    if (!o->page && (!connection_has_room(&c->conn) || c->unsent_bytes >= c->conn.window)) {
+    if (!o->page &&
+        (!connection_has_room(&c->conn) || mqtt_flights_unsent_bytes(&c->flights) >= c->conn.window)) {
         return false;
     }
     if (r->state == KEPT) {

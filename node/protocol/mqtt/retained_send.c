@@ -287,8 +287,8 @@ static bool send_page(struct mqtt_outbox *o, struct scan *scan)
 static bool can_take_page(const struct mqtt_outbox *o)
 {
     const struct mqtt_client *c = o->client;
-    const bool has_room =
-        connection_has_room(&c->conn) && list_is_empty(&c->unsent) && o->kept_bytes < KEPT_BYTES_MAX;
+    const bool has_room = connection_has_room(&c->conn) && !mqtt_flights_have_unsent(&c->flights) &&
+                          o->kept_bytes < KEPT_BYTES_MAX;
     return c->state == MQTT_OPEN && (o->page || has_room);
 }
 

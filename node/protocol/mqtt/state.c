@@ -38,7 +38,7 @@ void mqtt_check_invariants(const struct mqtt_client *c)
            mqtt_session_ownership(&c->session_state) == MQTT_HAS_RECORD);
     assert(c->was_accepted || !mqtt_publish_is_active(&c->publishing));
     mqtt_session_check(&c->session_state);
-    assert(mqtt_window_used(&c->window) <= map_count(&c->flights_by_id));
+    assert(mqtt_window_used(&c->window) <= mqtt_flights_ids_count(&c->flights));
     assert(c->state < MQTT_DRAINING || map_count(&c->sources) == 0);
     assert(c->state < MQTT_STORING ||
            (mqtt_steps_state(&c->steps) != MQTT_ANSWER && !mqtt_publish_is_active(&c->publishing)));
