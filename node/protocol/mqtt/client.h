@@ -7,8 +7,11 @@
 #include "node/base/minmax.h"
 #include "node/broker/vhosts.h"
 #include "node/connection/connection.h"
+#include "node/protocol/mqtt/fence.h"
 #include "node/protocol/mqtt/flights.h"
+#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/publish.h"
+#include "node/protocol/mqtt/refusal.h"
 #include "node/protocol/mqtt/service.h"
 #include "node/protocol/mqtt/session_state.h"
 #include "node/protocol/mqtt/steps.h"
@@ -135,16 +138,11 @@ struct mqtt_client {
     uint32_t ending_sources;
 
     // deliver.c and flights.c
-    struct list handovers;  // See handover.h.
-    struct list refusable;  // See refusal.h.
-    uint64_t refusable_bytes;
-    struct list fences;        // See fence.h.
     struct mqtt_marks *marks;  // See overtaken.c. It is mostly NULL.
     struct map
         own_aliases;  // Topic -> the alias that the client has been given for it, as a number in the pointer.
     uint32_t own_aliases_max;
     bool has_unsent_copies;       // As MQTT_HAS_UNSENT.
-    bool has_unsettled;           // As MQTT_HAS_UNSETTLED.
     bool has_untaken;             // A source may have `untaken_bytes`.
     bool has_one_way;             // No message comes by two ways (old_copies.c).
     uint8_t leftover_ways;        // These may hold messages of a subscription that has ended.
@@ -162,6 +160,9 @@ struct mqtt_client {
     struct mqtt_takeover takeover;            // takeover.c
     struct mqtt_window window;                // window.c
     struct mqtt_flights flights;              // flights.c
+    struct mqtt_handovers handovers;          // handover.c
+    struct mqtt_refusals refusals;            // refusal.c
+    struct mqtt_fences fences;                // fence.c
 };
 
 struct mqtt_request {

@@ -3,9 +3,6 @@
 #include "node/connection/admit.h"
 #include "node/connection/client.h"
 #include "node/protocol/mqtt/client.h"
-#include "node/protocol/mqtt/fence.h"
-#include "node/protocol/mqtt/handover.h"
-#include "node/protocol/mqtt/refusal.h"
 
 enum {
     LARGE_PACKET_BYTES = 128 << 10,  // A larger one is charged as a message that is still arriving.
@@ -269,9 +266,9 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     list_init(&c->fanout_link);
     list_init(&c->subscriptions);
     mqtt_flights_init(c);
-    list_init(&c->handovers);
-    list_init(&c->refusable);
-    list_init(&c->fences);
+    mqtt_handovers_init(c);
+    mqtt_refusals_init(c);
+    mqtt_fences_init(c);
     mqtt_publish_init(c);
     map_init_u64(&c->sources);
     map_init_bytes(&c->own_aliases);

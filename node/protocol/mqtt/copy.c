@@ -7,6 +7,7 @@
 #include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/retained_index.h"
 #include <stdio.h>
+#include <stdlib.h>
 
 enum { LISTED_TOPICS_MAX = 64, COMMAND_RECORDS_MAX = 512, COMMAND_BYTES = 256 << 10 };
 

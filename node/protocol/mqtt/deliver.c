@@ -5,8 +5,6 @@
 // delivery at the highest of their QoS.
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
-#include "node/protocol/mqtt/fence.h"
-#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
 #include "node/protocol/mqtt/trace.h"
 

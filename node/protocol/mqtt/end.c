@@ -6,9 +6,7 @@
 // of the next connection, and the record says truly which QoS 2 messages have been routed.
 #include "node/base/log.h"
 #include "node/broker/vhost_state.h"
-#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
-#include "node/protocol/mqtt/refusal.h"
 
 enum {
     DRAIN_MS = 2000,  // A queue that is in trouble holds up a will and a reconnect for so long.
@@ -105,7 +103,7 @@ static bool is_drained(struct mqtt_client *c)
 
 static void client_free(struct mqtt_client *c)
 {
-    mqtt_handovers_free(c);
+    mqtt_handovers_deinit(c);
     mqtt_outbox_free(c);
     mqtt_marks_free(c);
     list_each(item, &c->subscriptions)

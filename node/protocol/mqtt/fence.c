@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // The deliveries that wait for a fence, and the renewal of a member's condition after another's fence.
-#include "node/protocol/mqtt/fence.h"
 #include "node/protocol/mqtt/outbox.h"
 
 // The spans lie behind this struct.
@@ -14,7 +13,7 @@ struct held {
 
 // A source has one while it holds deliveries or renews its condition.
 struct mqtt_fence {
-    struct list link;            // mqtt_client.fences
+    struct list link;            // mqtt_client.fences.all
     struct mqtt_source *source;  // NULL if it has ended during a write. The answer then frees this.
     struct list held;
     uint64_t begun, passed;  // The numbers of the last write, and of the last that has succeeded.
@@ -25,6 +24,11 @@ struct mqtt_fence {
     struct queue_wait wait;
 };
 
+void mqtt_fences_init(struct mqtt_client *c)
+{
+    list_init(&c->fences.all);
+}
+
 static struct mqtt_fence *fence_of(struct mqtt_source *source)
 {
     assert(source->way == MQTT_BY_SHARED_QUEUE);
@@ -33,7 +37,7 @@ static struct mqtt_fence *fence_of(struct mqtt_source *source)
         f->source = source;
         list_init(&f->held);
         list_init(&f->wait.link);
-        list_add_tail(&source->client->fences, &f->link);
+        list_add_tail(&source->client->fences.all, &f->link);
     }
     return source->fence;
 }
@@ -167,7 +171,7 @@ static void release(struct mqtt_fence *f)
 
 void mqtt_fences_turn(struct mqtt_client *c)
 {
-    list_each(item, &c->fences)
+    list_each(item, &c->fences.all)
     {
         struct mqtt_fence *f = list_entry(item, struct mqtt_fence, link);
         if (!mqtt_source_is_member(f->source)) {

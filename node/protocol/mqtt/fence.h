@@ -7,7 +7,16 @@
 //
 // Owner thread: the worker's. Every source here is that of a shared subscription.
 #pragma once
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/service.h"
+
+struct mqtt_client;
+struct mqtt_source;
+
+struct mqtt_fences {
+    struct list all;  // struct mqtt_fence. Each ends with its source at the latest.
+};
+
+void mqtt_fences_init(struct mqtt_client *c);
 
 void mqtt_fence_start(struct mqtt_source *source);  // In the turn in which it asks to consume.
 // Returns true if it keeps a copy of the delivery, which it passes to mqtt_deliver_queued again later.

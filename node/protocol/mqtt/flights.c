@@ -17,9 +17,7 @@
 // next connection finds it again. A message that has no position, or whose id is in use, takes step 1. One of
 // a shared subscription never does, since it leaves the session with the connection (MQTT 5.0 §4.8.2).
 #include "node/base/moves.h"
-#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
-#include "node/protocol/mqtt/refusal.h"
 #include "node/spill/spill.h"
 
 enum {
@@ -93,7 +91,8 @@ static void give_up_id(struct mqtt_client *c, struct mqtt_flight *f)
 void mqtt_charge_withheld(struct mqtt_client *c)
 {
     const uint64_t early_bytes = c->outbox ? c->outbox->early_bytes : 0;
-    connection_keep_withheld(&c->conn, c->flights.unsent_bytes + c->refusable_bytes + early_bytes);
+    connection_keep_withheld(&c->conn,
+                             c->flights.unsent_bytes + mqtt_refusals_bytes(&c->refusals) + early_bytes);
 }
 
 void mqtt_flights_add_unsent(struct mqtt_client *c, uint64_t bytes)

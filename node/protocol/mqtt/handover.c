@@ -4,11 +4,8 @@
 //
 // A member that leaves between the first two steps keeps its copy, and the queue delivers the message again.
 // The next member drops it if any record has it. After its fence (fence.h), no other can still store it.
-#include "node/protocol/mqtt/handover.h"
 #include "node/base/moves.h"
-#include "node/protocol/mqtt/fence.h"
 #include "node/protocol/mqtt/outbox.h"
-#include "node/protocol/mqtt/refusal.h"
 
 enum { STORED_BYTES_MAX = 64 << 10 };  // No further one begins while the record has so much of messages.
 
@@ -34,7 +31,7 @@ static const uint32_t MOVES[] = {
 };
 
 struct handover {
-    struct list link;            // mqtt_client.handovers
+    struct list link;            // mqtt_client.handovers.all
     struct mqtt_client *client;  // NULL if it was given up while COPYING. The answer then frees it.
     struct mqtt_service *service;
     enum state state;
@@ -169,7 +166,7 @@ bool mqtt_handover_is_taken(const struct mqtt_origin *origin)
 static void note_stored(struct mqtt_client *c)
 {
     bool has_offered = false;
-    list_each(item, &c->handovers)
+    list_each(item, &c->handovers.all)
     {
         const struct handover *h = list_entry(item, struct handover, link);
         has_offered |= h->is_offered && !h->is_in_record;
@@ -182,7 +179,7 @@ static void note_stored(struct mqtt_client *c)
     map_init_u64(&stored);
     record.flights.len = 0;
     mqtt_handovers_count(&stored, &record, 1);
-    list_each(item, &c->handovers)
+    list_each(item, &c->handovers.all)
     {
         struct handover *h = list_entry(item, struct handover, link);
         h->is_in_record |= h->is_offered && map_get(&stored, h->fingerprint);
@@ -209,7 +206,7 @@ bool mqtt_handover_begin(const struct mqtt_origin *origin, const struct mqtt_mes
                            .fingerprint = fingerprint_of(origin),
                            .filter_hash = hash_bytes(buf_span(&origin->source->shared_filter))};
     list_init(&h->wait.link);
-    list_add_tail(&c->handovers, &h->link);
+    list_add_tail(&c->handovers.all, &h->link);
     buf_span_bytes(&h->queue, origin->source->consumer.queue_name);
     mqtt_retained_put(&h->record, vhost, m);
     mqtt_flights_add_unsent(c, h->record.len);
@@ -273,12 +270,12 @@ static void store_and_settle(struct mqtt_client *c)
 {
     uint32_t begun = 0;
     size_t bytes = c->outbox ? c->outbox->kept_bytes : 0;
-    list_each(item, &c->handovers)
+    list_each(item, &c->handovers.all)
     {
         struct handover *h = list_entry(item, struct handover, link);
         const bool may_advance = mqtt_source_is_member(h->origin.source);
         const bool has_room = begun < mqtt_window_size(&c->window) && bytes < STORED_BYTES_MAX &&
-                              c->refusable_bytes < c->conn.window;
+                              mqtt_refusals_bytes(&c->refusals) < c->conn.window;
         if (h->state == WAITING && (!has_room || !may_advance)) {
             return;
         }
@@ -315,7 +312,7 @@ static void send_taken(struct handover *h)
     struct mqtt_client *c = h->client;
     const struct mqtt_source *source = h->origin.source;
     const bool is_unsettled = !source && c->is_lasting;
-    c->has_unsettled |= is_unsettled;
+    c->handovers.has_unsettled |= is_unsettled;
     release_record(h);
     struct buf record = h->record;
     h->record = (struct buf){0};
@@ -335,7 +332,7 @@ void mqtt_handovers_turn(struct mqtt_client *c)
     note_stored(c);
     store_and_settle(c);
     bool is_next = true;
-    list_each(item, &c->handovers)
+    list_each(item, &c->handovers.all)
     {
         struct handover *h = list_entry(item, struct handover, link);
         if (h->state == SAVING && !h->origin.source && !mqtt_session_is_saving(&c->session_state)) {
@@ -359,11 +356,11 @@ void mqtt_handovers_turn(struct mqtt_client *c)
     }
 }
 
-// ---- the end ----
+// ---- the beginning and the end ----
 
 void mqtt_handover_settle(struct mqtt_client *c, uint64_t fingerprint)
 {
-    list_each(item, &c->handovers)
+    list_each(item, &c->handovers.all)
     {
         struct handover *h = list_entry(item, struct handover, link);
         if (h->state == SENT && h->fingerprint == fingerprint) {
@@ -378,7 +375,7 @@ void mqtt_handovers_forget_source(struct mqtt_source *source)
 {
     struct mqtt_client *c = source->client;
     note_stored(c);
-    list_each(item, &c->handovers)
+    list_each(item, &c->handovers.all)
     {
         struct handover *h = list_entry(item, struct handover, link);
         if (h->origin.source != source) {
@@ -399,12 +396,22 @@ void mqtt_handovers_forget_source(struct mqtt_source *source)
     }
 }
 
-void mqtt_handovers_free(struct mqtt_client *c)
+void mqtt_handovers_init(struct mqtt_client *c)
 {
-    list_each(item, &c->handovers)
+    list_init(&c->handovers.all);
+}
+
+void mqtt_handovers_deinit(struct mqtt_client *c)
+{
+    list_each(item, &c->handovers.all)
     {
         remove_from_client(list_entry(item, struct handover, link));
     }
+}
+
+void mqtt_handovers_note_unsettled(struct mqtt_client *c)
+{
+    c->handovers.has_unsettled = true;
 }
 
 // An entry without a fingerprint stands for no message, and only pins its parts.
@@ -412,7 +419,7 @@ void mqtt_handovers_put(struct mqtt_client *c, struct buf *to, struct buf *guard
 {
     note_stored(c);
     const struct mqtt_source *guarded = NULL;
-    list_each(item, &c->handovers)
+    list_each(item, &c->handovers.all)
     {
         struct handover *h = list_entry(item, struct handover, link);
         const struct mqtt_source *source = h->origin.source;

@@ -2,7 +2,27 @@
 // Moving a QoS 2 message from the queue of a shared subscription into a member's session, before it is sent.
 // From then on no other member may get it (MQTT 5.0 §4.8.2). Owner thread: the worker's.
 #pragma once
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/service.h"
+
+struct mqtt_client;
+struct mqtt_origin;
+struct mqtt_source;
+
+struct mqtt_handovers {
+    struct list all;     // struct handover, in the order of their deliveries.
+    bool has_unsettled;  // As MQTT_HAS_UNSETTLED.
+};
+
+void mqtt_handovers_init(struct mqtt_client *c);
+void mqtt_handovers_deinit(struct mqtt_client *c);
+
+// Whether the session has taken a message that its shared queue may still have.
+static inline bool mqtt_handovers_have_unsettled(const struct mqtt_handovers *handovers)
+{
+    return handovers->has_unsettled;
+}
+
+void mqtt_handovers_note_unsettled(struct mqtt_client *c);  // Its record says so.
 
 // In a session such a message has an even fingerprint. All others are odd, or 0.
 static inline bool mqtt_is_handed_over(uint64_t fingerprint)
@@ -21,7 +41,6 @@ void mqtt_handovers_forget_source(struct mqtt_source *source);
 // Appends them to the stored outbox, from which the next connection resends them like retained messages.
 // The write must have the conditions that this appends to `guards`.
 void mqtt_handovers_put(struct mqtt_client *c, struct buf *to, struct buf *guards);
-void mqtt_handovers_free(struct mqtt_client *c);
 // Adds those of a record to mqtt_vhost_records.handed_over, or takes them out if `sign` is -1.
 void mqtt_handovers_count(struct map *counts, const struct mqtt_session_record *record, int sign);
 // Appends the fingerprints of those that an ending session may have been sent. The second counts such a list.

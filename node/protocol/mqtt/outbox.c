@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The list of a session's outbox, the messages that come before their turn, and the stored form.
 #include "node/protocol/mqtt/outbox.h"
-#include "node/protocol/mqtt/handover.h"
 
 enum { PUBLISHER_BYTES = 32 };
 
@@ -390,7 +389,7 @@ static void load_entry(struct loading *l, const struct mqtt_owed *owed)
     } else if (sub && owed->rounds > 0 && !mqtt_filter_is_shared(sub->terms.filter)) {
         mqtt_scan_load(sub, owed);
     } else if (map_get(&l->retained, owed->fingerprint) && mqtt_is_handed_over(owed->fingerprint)) {
-        l->client->has_unsettled = true;
+        mqtt_handovers_note_unsettled(l->client);
         mqtt_flights_inherit_handover(l->client, owed->fingerprint);
         load_resend(l, owed->fingerprint, false);
     } else if (sub && map_get(&l->retained, owed->fingerprint)) {

@@ -2,10 +2,10 @@
 // A dead letter enters its queue as one from a backup does, so the queue applies its own exchange, routing
 // key and strategy. The message keeps its flight meanwhile, and so stays in a lasting session if the node
 // dies.
-#include "node/protocol/mqtt/refusal.h"
 #include "node/base/feature.h"
 #include "node/base/moves.h"
 #include "node/base/retry.h"
+#include "node/protocol/mqtt/client.h"
 
 enum state {
     KEPT,     // The client has not answered.
@@ -21,7 +21,7 @@ static const uint32_t MOVES[] = {
 };
 
 struct copy {
-    struct list link;  // mqtt_client.refusable
+    struct list link;  // mqtt_client.refusals.copies
     struct mqtt_client *client;
     enum state state;
     uint64_t fingerprint;
@@ -54,6 +54,11 @@ static const struct broker_queue *find_dead_lettering(struct mqtt_client *c, str
 
 // ---- the copies ----
 
+void mqtt_refusals_init(struct mqtt_client *c)
+{
+    list_init(&c->refusals.copies);
+}
+
 void mqtt_refusal_prepare(struct mqtt_client *c, uint64_t fingerprint, struct span queue,
                           const struct mqtt_message *m)
 {
@@ -64,8 +69,8 @@ void mqtt_refusal_prepare(struct mqtt_client *c, uint64_t fingerprint, struct sp
     *k = (struct copy){.client = c, .fingerprint = fingerprint};
     buf_span_bytes(&k->queue, queue);
     mqtt_retained_put(&k->record, c->session.vhost_name, m);
-    list_add_tail(&c->refusable, &k->link);
-    c->refusable_bytes += k->record.len;
+    list_add_tail(&c->refusals.copies, &k->link);
+    c->refusals.bytes += k->record.len;
     mqtt_charge_withheld(c);
 }
 
@@ -93,7 +98,7 @@ static void finish(struct copy *k)
     struct mqtt_client *c = k->client;
     const uint16_t packet_id = k->packet_id;
     close_session(k);
-    c->refusable_bytes -= k->record.len;
+    c->refusals.bytes -= k->record.len;
     mqtt_charge_withheld(c);
     list_remove(&k->link);
     buf_deinit(&k->queue);
@@ -106,7 +111,7 @@ static void finish(struct copy *k)
 
 static struct copy *find_kept(const struct mqtt_client *c, uint64_t fingerprint)
 {
-    list_each(item, &c->refusable)
+    list_each(item, &c->refusals.copies)
     {
         struct copy *k = list_entry(item, struct copy, link);
         if (k->state == KEPT && k->fingerprint == fingerprint) {
@@ -185,7 +190,7 @@ static void send_letter(struct copy *k)
 
 void mqtt_refusals_turn(struct mqtt_client *c)
 {
-    list_each(item, &c->refusable)
+    list_each(item, &c->refusals.copies)
     {
         struct copy *k = list_entry(item, struct copy, link);
         if (k->state == DUE && retry_is_due(&k->retry, mqtt_now_ns(c->service))) {
@@ -202,7 +207,7 @@ void mqtt_refusals_turn(struct mqtt_client *c)
 // A message that the client has refused must not be sent again (MQTT 5.0 §4.4), so its flight ends now.
 void mqtt_refusals_end(struct mqtt_client *c)
 {
-    list_each(item, &c->refusable)
+    list_each(item, &c->refusals.copies)
     {
         struct copy *k = list_entry(item, struct copy, link);
         if (k->state == DUE) {

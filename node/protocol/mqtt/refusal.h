@@ -4,7 +4,21 @@
 //
 // Owner thread: the worker's.
 #pragma once
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/service.h"
+
+struct mqtt_client;
+
+struct mqtt_refusals {
+    struct list copies;  // struct copy
+    uint64_t bytes;      // Of their messages.
+};
+
+void mqtt_refusals_init(struct mqtt_client *c);  // mqtt_refusals_end frees the copies.
+
+static inline uint64_t mqtt_refusals_bytes(const struct mqtt_refusals *refusals)
+{
+    return refusals->bytes;
+}
 
 // Call it before the message is sent. It copies `m` only if that queue has a dead-letter exchange.
 void mqtt_refusal_prepare(struct mqtt_client *c, uint64_t fingerprint, struct span queue,

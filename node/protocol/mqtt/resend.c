@@ -7,9 +7,7 @@
 // A large one is pinned instead (retained_pins.c), and is an entry before it is first sent too.
 // A shared message at QoS 2 is resent like a retained one (handover.h).
 #include "node/base/moves.h"
-#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
-#include "node/protocol/mqtt/refusal.h"
 
 // No message has this fingerprint. Its entry stands for all that the queue marks as redelivered.
 enum { ALL_REDELIVERED = 2 };

@@ -17,7 +17,6 @@
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
-#include "node/protocol/mqtt/handover.h"
 #include "node/protocol/mqtt/outbox.h"
 
 enum { FINAL_WRITES_MAX = 60, MAJORITY_WAIT_MS = 600000 };
@@ -255,7 +254,7 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
         mqtt_marks_put(c, record.offline_since_ms != 0, &outbox);
         record.outbox = buf_span(&outbox);
         record.flags = c->leftover_ways | (c->has_one_way ? MQTT_HAS_ONE_WAY : 0);
-        record.flags |= c->has_unsettled ? MQTT_HAS_UNSETTLED : 0;
+        record.flags |= mqtt_handovers_have_unsettled(&c->handovers) ? MQTT_HAS_UNSETTLED : 0;
         if (c->outbox && c->outbox->may_have_overtaken) {
             record.flags |= MQTT_MAY_HAVE_OVERTAKEN;
         }
@@ -288,7 +287,9 @@ void mqtt_session_load(struct mqtt_client *c, const struct mqtt_session_record *
     mqtt_flights_load(c, record->flights);
     c->leftover_ways = record->flags & MQTT_LEFTOVER_WAYS;
     c->has_unsent_copies = (record->flags & MQTT_HAS_UNSENT) && !(record->flags & MQTT_LACKS_FLIGHTS);
-    c->has_unsettled = (record->flags & MQTT_HAS_UNSETTLED) != 0;
+    if (record->flags & MQTT_HAS_UNSETTLED) {
+        mqtt_handovers_note_unsettled(c);
+    }
     mqtt_outbox_load(c, record->outbox);
     mqtt_marks_load(c, record);
     if ((record->flags & MQTT_LACKS_FLIGHTS) && mqtt_routes_one_way(c->service)) {

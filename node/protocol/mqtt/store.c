@@ -3,7 +3,6 @@
 // fences a connection that was taken over, and lets exactly one writer publish a will.
 #include "node/base/slab.h"
 #include "node/protocol/mqtt/client.h"
-#include "node/protocol/mqtt/handover.h"
 
 enum { WRITE_TIMEOUT_MS = 10000 };
 enum { LEFT_FINGERPRINTS_MAX = 2048 };  // In one record. The oldest go first.
