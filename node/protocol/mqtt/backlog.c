@@ -85,7 +85,9 @@ static bool end_if_sent(struct mqtt_outbox *o, struct backlog *b)
     if (o->passed[b->way] < b->end || mqtt_flights_have_unsent(&o->client->flights)) {
         return false;
     }
-    o->client->has_one_way |= b->has_old_copies;
+    if (b->has_old_copies) {
+        mqtt_old_copies_note_sent(o->client);
+    }
     mqtt_backlog_free(o, &b->entry);
     return true;
 }
@@ -124,7 +126,7 @@ void mqtt_backlogs_open(struct mqtt_client *c, unsigned ways)
         }
     }
     c->request->open_ways |= ways;
-    c->leftover_ways &= (uint8_t)~ways;
+    mqtt_ways_note_backlogs(c, ways);
 }
 
 void mqtt_backlog_add(struct mqtt_client *c, enum mqtt_way way)
@@ -158,7 +160,7 @@ void mqtt_backlog_load(struct mqtt_client *c, const struct mqtt_owed *stored)
         mqtt_backlog_add(c, way);
         c->outbox->missed_ways |= MQTT_WAY(way);
         // A change that was cut short may have left a binding that no subscription knows of.
-        c->leftover_ways = MQTT_LEFTOVER_WAYS;
+        mqtt_ways_note_unknown_binding(c);
         return;
     }
     struct backlog *b = open_one(c, way);

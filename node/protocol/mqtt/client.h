@@ -16,6 +16,7 @@
 #include "node/protocol/mqtt/session_state.h"
 #include "node/protocol/mqtt/steps.h"
 #include "node/protocol/mqtt/takeover.h"
+#include "node/protocol/mqtt/ways.h"
 #include "node/protocol/mqtt/window.h"
 #include "node/session/admission.h"
 #include "node/session/subscription.h"
@@ -40,17 +41,6 @@ enum mqtt_state {
     MQTT_ENDED,       // It is freed once its socket and its consumers are gone.
     MQTT_STATES
 };
-
-// How live messages reach a session. The first two are the QoS in the names of its queues.
-enum mqtt_way {
-    MQTT_BY_QUEUE_0,
-    MQTT_BY_QUEUE_1,
-    MQTT_DIRECTLY,
-    MQTT_WAYS,
-    MQTT_BY_SHARED_QUEUE = MQTT_WAYS,  // These are not the session's own, and never have a backlog.
-};
-#define MQTT_WAY(way) (1u << (way))
-#define MQTT_ALL_WAYS (MQTT_WAY(MQTT_BY_SHARED_QUEUE + 1) - 1)
 
 // A queue that the client consumes from: one of its session's own, or that of a shared subscription.
 struct mqtt_source {
@@ -144,10 +134,7 @@ struct mqtt_client {
     uint32_t own_aliases_max;
     bool has_unsent_copies;       // As MQTT_HAS_UNSENT.
     bool has_untaken;             // A source may have `untaken_bytes`.
-    bool has_one_way;             // No message comes by two ways (old_copies.c).
-    uint8_t leftover_ways;        // These may hold messages of a subscription that has ended.
     uint8_t paused_ways;          // As the sources were last told.
-    struct map delivered;         // See old_copies.c.
     struct list fanout_link;      // mqtt_direct.receivers
     uint64_t last_direct;         // The number of the last message that reached a direct subscription.
     uint64_t waiting_direct;      // About how many such messages are in the output,
@@ -163,6 +150,7 @@ struct mqtt_client {
     struct mqtt_handovers handovers;          // handover.c
     struct mqtt_refusals refusals;            // refusal.c
     struct mqtt_fences fences;                // fence.c
+    struct mqtt_ways ways;                    // ways.c, old_copies.c
 };
 
 struct mqtt_request {
@@ -321,23 +309,6 @@ MUST_USE bool mqtt_retain(struct mqtt_client *c, const struct mqtt_message *m, s
 // Whether mqtt_retained.writing_bytes may grow. If not, the client runs again when it may.
 MUST_USE bool mqtt_retained_may_write(struct mqtt_client *c);
 void mqtt_retained_end_write(struct mqtt_service *s, uint64_t bytes);
-
-// ---- ways.c ----
-
-// These open the backlogs that a change needs, before it is made. The subscription is not shared. The first
-// returns the ways on which messages for the filter may wait.
-unsigned mqtt_ways_subscribe(struct mqtt_client *c, struct span filter, enum mqtt_way way);
-void mqtt_ways_unsubscribe(const struct mqtt_subscription *sub);
-void mqtt_ways_narrow(void *service, struct broker_route *route);  // For struct session_relay.
-
-// ---- old_copies.c ----
-
-bool mqtt_routes_one_way(const struct mqtt_service *s);
-void mqtt_old_copies_end(struct mqtt_client *c);  // Sets `has_one_way` as soon as that is true.
-bool mqtt_old_direct_copy_counts(struct mqtt_client *c, const struct mqtt_message *m);
-// `qos` is that at which it would be sent.
-bool mqtt_old_queued_copy_counts(struct mqtt_source *source, const struct mqtt_message *m, uint8_t qos);
-void mqtt_forget_delivered(struct mqtt_client *c);
 
 // ---- bindings.c ----
 

@@ -272,7 +272,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     mqtt_publish_init(c);
     map_init_u64(&c->sources);
     map_init_bytes(&c->own_aliases);
-    map_init_u64(&c->delivered);
+    mqtt_ways_init(c);
     session_init(&c->session, s->sessions, mqtt_session_protocol(0, peer->is_websocket), peer);
     c->session.handshake_ms = s->settings.login_timeout_ms;
     connection_accept(&c->conn, s->connections, &OPS, socket, &c->session);

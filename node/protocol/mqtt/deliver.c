@@ -238,7 +238,7 @@ static bool comes_directly(struct mqtt_client *c, const struct mqtt_message *m)
     if (!c->own[0] && !c->own[1]) {
         return true;
     }
-    if (!c->has_one_way || !c->service->direct.knows_queues) {
+    if (!mqtt_has_one_way(&c->ways) || !c->service->direct.knows_queues) {
         return mqtt_old_direct_copy_counts(c, m);
     }
     return !mqtt_direct_is_queued_for(c);
@@ -336,7 +336,7 @@ static struct wish wish_for(struct mqtt_source *source, const struct queue_messa
                              .qos = (uint8_t)source->way};  // It was sent to the queue itself.
     }
     w.qos = source->way == MQTT_BY_QUEUE_0 ? 0 : w.qos;
-    if (w.is_matched && !c->has_one_way) {
+    if (w.is_matched && !mqtt_has_one_way(&c->ways)) {
         w.is_matched = mqtt_old_queued_copy_counts(source, m, qos_of(m, &w));
     }
     return w;

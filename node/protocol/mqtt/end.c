@@ -113,7 +113,7 @@ static void client_free(struct mqtt_client *c)
     mqtt_request_free(c);
     mqtt_publish_deinit(c);
     mqtt_flights_deinit(c);
-    mqtt_forget_delivered(c);
+    mqtt_ways_deinit(c);
     map_deinit(&c->sources);
     map_deinit(&c->own_aliases);
     connection_deinit(&c->conn);

@@ -7,7 +7,7 @@
 #include "node/base/feature.h"
 #include "node/protocol/mqtt/outbox.h"
 
-enum { DELIVERED_MAX = 4096, DELIVERED_BYTES = 32 };  // Of mqtt_client.delivered, and for each id in it.
+enum { DELIVERED_MAX = 4096, DELIVERED_BYTES = 32 };  // Of mqtt_ways.delivered, and for each id in it.
 
 bool mqtt_routes_one_way(const struct mqtt_service *s)
 {
@@ -16,14 +16,19 @@ bool mqtt_routes_one_way(const struct mqtt_service *s)
 
 void mqtt_old_copies_end(struct mqtt_client *c)
 {
-    if (c->has_one_way || !mqtt_routes_one_way(c->service)) {
+    if (c->ways.has_one_way || !mqtt_routes_one_way(c->service)) {
         return;
     }
     if (c->own[0] && c->own[1]) {
         mqtt_backlog_add_old_copies(c);
     } else {
-        c->has_one_way = true;
+        c->ways.has_one_way = true;
     }
+}
+
+void mqtt_old_copies_note_sent(struct mqtt_client *c)
+{
+    c->ways.has_one_way = true;
 }
 
 // By the QoS of a session's queue: a matching subscription is bound to it, or once was.
@@ -51,9 +56,9 @@ static struct bindings bindings_of(const struct mqtt_client *c, const struct mqt
 void mqtt_forget_delivered(struct mqtt_client *c)
 {
     budget_release(c->service->shared->budget, BUDGET_MQTT,
-                   (uint64_t)map_count(&c->delivered) * DELIVERED_BYTES);
-    map_deinit(&c->delivered);
-    map_init_u64(&c->delivered);
+                   (uint64_t)map_count(&c->ways.delivered) * DELIVERED_BYTES);
+    map_deinit(&c->ways.delivered);
+    map_init_u64(&c->ways.delivered);
 }
 
 // `way` is a source, or the client for a direct subscription. Only messages of MQTT publishers have an id.
@@ -62,11 +67,11 @@ static void note_delivered(struct mqtt_client *c, const struct mqtt_message *m, 
     if (m->id.connection == 0) {
         return;
     }
-    if (map_count(&c->delivered) == DELIVERED_MAX) {
+    if (map_count(&c->ways.delivered) == DELIVERED_MAX) {
         mqtt_forget_delivered(c);
     }
-    if (!map_get(&c->delivered, mqtt_message_number(m))) {
-        map_put(&c->delivered, mqtt_message_number(m), way);
+    if (!map_get(&c->ways.delivered, mqtt_message_number(m))) {
+        map_put(&c->ways.delivered, mqtt_message_number(m), way);
         budget_charge(c->service->shared->budget, BUDGET_MQTT, DELIVERED_BYTES);
     }
 }
@@ -116,7 +121,7 @@ bool mqtt_old_queued_copy_counts(struct mqtt_source *source, const struct mqtt_m
     if (!is_wanted) {
         return false;
     }
-    const void *way = m->id.connection != 0 ? map_get(&c->delivered, mqtt_message_number(m)) : NULL;
+    const void *way = m->id.connection != 0 ? map_get(&c->ways.delivered, mqtt_message_number(m)) : NULL;
     if (!way && (b.was_bound[0] || b.was_bound[1])) {
         note_delivered(c, m, source);
     }

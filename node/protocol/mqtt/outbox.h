@@ -141,7 +141,7 @@ void mqtt_backlogs_close_then(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_backlog_add(struct mqtt_client *c, enum mqtt_way way);  // Topics have left that way already.
 void mqtt_backlog_add_first(struct mqtt_outbox *o, enum mqtt_way way, uint64_t position);
 void mqtt_backlog_load(struct mqtt_client *c, const struct mqtt_owed *stored);
-void mqtt_backlog_add_old_copies(struct mqtt_client *c);  // Its end sets mqtt_client.has_one_way.
+void mqtt_backlog_add_old_copies(struct mqtt_client *c);  // It ends with mqtt_old_copies_note_sent.
 void mqtt_backlogs_count(struct mqtt_outbox *o);
 // That queue has delivered a message, which may end the first entry.
 void mqtt_backlog_note_position(struct mqtt_outbox *o, enum mqtt_way way, uint64_t position);

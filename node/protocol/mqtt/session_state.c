@@ -253,7 +253,7 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
         mqtt_outbox_put(c, &outbox);
         mqtt_marks_put(c, record.offline_since_ms != 0, &outbox);
         record.outbox = buf_span(&outbox);
-        record.flags = c->leftover_ways | (c->has_one_way ? MQTT_HAS_ONE_WAY : 0);
+        record.flags = mqtt_ways_flags(&c->ways);
         record.flags |= mqtt_handovers_have_unsettled(&c->handovers) ? MQTT_HAS_UNSETTLED : 0;
         if (c->outbox && c->outbox->may_have_overtaken) {
             record.flags |= MQTT_MAY_HAVE_OVERTAKEN;
@@ -285,7 +285,7 @@ void mqtt_session_load(struct mqtt_client *c, const struct mqtt_session_record *
     }
     mqtt_receipts_load(c, record->receipts);
     mqtt_flights_load(c, record->flights);
-    c->leftover_ways = record->flags & MQTT_LEFTOVER_WAYS;
+    mqtt_ways_load(c, record->flags);
     c->has_unsent_copies = (record->flags & MQTT_HAS_UNSENT) && !(record->flags & MQTT_LACKS_FLIGHTS);
     if (record->flags & MQTT_HAS_UNSETTLED) {
         mqtt_handovers_note_unsettled(c);
@@ -295,7 +295,6 @@ void mqtt_session_load(struct mqtt_client *c, const struct mqtt_session_record *
     if ((record->flags & MQTT_LACKS_FLIGHTS) && mqtt_routes_one_way(c->service)) {
         mqtt_resend_add_unstored(c);
     }
-    c->has_one_way = (record->flags & MQTT_HAS_ONE_WAY) && mqtt_routes_one_way(c->service);
 }
 
 // A QoS 2 message waits for the write. The write goes on when the connection is closed.

@@ -11,6 +11,27 @@
 
 enum { COMPARED_MAX = 256 };  // Further filters are taken to overlap.
 
+void mqtt_ways_init(struct mqtt_client *c)
+{
+    map_init_u64(&c->ways.delivered);
+}
+
+void mqtt_ways_deinit(struct mqtt_client *c)
+{
+    mqtt_forget_delivered(c);
+}
+
+uint8_t mqtt_ways_flags(const struct mqtt_ways *ways)
+{
+    return ways->leftover | (ways->has_one_way ? MQTT_HAS_ONE_WAY : 0);
+}
+
+void mqtt_ways_load(struct mqtt_client *c, uint8_t flags)
+{
+    c->ways.leftover = flags & MQTT_LEFTOVER_WAYS;
+    c->ways.has_one_way = (flags & MQTT_HAS_ONE_WAY) && mqtt_routes_one_way(c->service);
+}
+
 // ---- routing ----
 
 // Returns the name of a session's queue for that QoS without its last digit. It is empty for any other queue.
@@ -119,7 +140,7 @@ unsigned mqtt_ways_subscribe(struct mqtt_client *c, struct span filter, enum mqt
     const unsigned overlapping = overlapping_ways(c, filter, queues | ways_below(way));
     unsigned former = 0;
     if (!known || way_of(known) != way) {
-        former = (overlapping & ways_below(way)) | (c->leftover_ways & ~MQTT_WAY(way));
+        former = (overlapping & ways_below(way)) | (c->ways.leftover & ~MQTT_WAY(way));
         former |= known ? MQTT_WAY(way_of(known)) : 0;
     }
     mqtt_backlogs_open(c, former);
@@ -128,7 +149,7 @@ unsigned mqtt_ways_subscribe(struct mqtt_client *c, struct span filter, enum mqt
         c->outbox->holds_direct |= way == MQTT_DIRECTLY;
     }
     // What the former ways would have had until the retained messages begin is now on this one.
-    return (overlapping | c->leftover_ways | (former != 0 ? MQTT_WAY(way) : 0)) & queues;
+    return (overlapping | c->ways.leftover | (former != 0 ? MQTT_WAY(way) : 0)) & queues;
 }
 
 void mqtt_ways_unsubscribe(const struct mqtt_subscription *sub)
@@ -141,6 +162,16 @@ void mqtt_ways_unsubscribe(const struct mqtt_subscription *sub)
         c->outbox->changed_ways |= MQTT_WAY(way);
         c->outbox->holds_direct |= (next & MQTT_WAY(MQTT_DIRECTLY)) != 0;
     } else if (way != MQTT_DIRECTLY) {
-        c->leftover_ways |= (uint8_t)MQTT_WAY(way);
+        c->ways.leftover |= (uint8_t)MQTT_WAY(way);
     }
+}
+
+void mqtt_ways_note_backlogs(struct mqtt_client *c, unsigned ways)
+{
+    c->ways.leftover &= (uint8_t)~ways;
+}
+
+void mqtt_ways_note_unknown_binding(struct mqtt_client *c)
+{
+    c->ways.leftover = MQTT_LEFTOVER_WAYS;
 }
