@@ -114,7 +114,7 @@ static struct backlog *open_one(struct mqtt_client *c, enum mqtt_way way)
     o->flush_index = 0;
     b->position = UINT64_MAX;
     b->end = b->stored_end = INT64_MAX;
-    mqtt_deliveries_pause(c);
+    mqtt_sources_pause(c);
     return b;
 }
 
@@ -204,8 +204,8 @@ static void flush_closed(struct mqtt_outbox *o)
     bool is_needed = false;
     for (enum mqtt_way way = 0; way < MQTT_WAYS; way++) {
         const bool is_closed = move_all(o, way, CLOSED, FLUSHING);
-        if (is_closed && way != MQTT_DIRECTLY && c->own[way]) {
-            request.groups[way] = c->own[way]->consumer.group;
+        if (is_closed && way != MQTT_DIRECTLY && mqtt_sources_own(&c->sources, way)) {
+            request.groups[way] = mqtt_sources_own(&c->sources, way)->consumer.group;
         }
         is_needed |= is_closed;
     }
@@ -251,7 +251,7 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
         return;
     }
     const enum mqtt_way way = o->asked_way;
-    const struct mqtt_source *source = o->client->own[way];
+    const struct mqtt_source *source = mqtt_sources_own(&o->client->sources, way);
     if (rc != RC_OK || !source) {
         move_all(o, way, ASKED, FLUSHED);
         retry_later(&o->count_retry, RETRY_FAILED, mqtt_now_ns(o->client->service));
@@ -272,7 +272,7 @@ static bool ask(struct mqtt_outbox *o, enum mqtt_way way)
     if (way == MQTT_DIRECTLY && !mqtt_direct_has_reached(o->client, o->direct_mark)) {
         return false;
     }
-    struct mqtt_source *source = way == MQTT_DIRECTLY ? NULL : o->client->own[way];
+    struct mqtt_source *source = way == MQTT_DIRECTLY ? NULL : mqtt_sources_own(&o->client->sources, way);
     if (!source) {
         note_count(o, way, o->early_count[way], 0);
         mqtt_schedule(o->client);
@@ -294,6 +294,11 @@ static void count_next(struct mqtt_outbox *o, uint64_t now_ns)
     }
 }
 
+static bool is_led(struct mqtt_source *source)
+{
+    return !source || subscription_is_led(&source->consumer);
+}
+
 // A request does not wait for ever for a queue without a majority (decision 18).
 static void watch_request(struct mqtt_client *c, uint64_t now_ns)
 {
@@ -304,8 +309,7 @@ static void watch_request(struct mqtt_client *c, uint64_t now_ns)
         mqtt_unblock(c);
         return;
     }
-    if ((!c->own[0] || subscription_is_led(&c->own[0]->consumer)) &&
-        (!c->own[1] || subscription_is_led(&c->own[1]->consumer))) {
+    if (is_led(mqtt_sources_own(&c->sources, 0)) && is_led(mqtt_sources_own(&c->sources, 1))) {
         r->led_at_ns = now_ns;
     }
     if (now_ns >= r->led_at_ns + LEADERLESS_MS * NS_PER_MS) {
@@ -364,7 +368,8 @@ void mqtt_backlog_await(struct mqtt_outbox *o, enum mqtt_way way)
 {
     struct mqtt_client *c = o->client;
     // Shared subscriptions alone can keep the window full for ever.
-    const bool uses_window = way == MQTT_BY_QUEUE_1 && c->own[way] && c->own[way]->unsettled > 0;
+    const struct mqtt_source *source = mqtt_sources_own(&c->sources, MQTT_BY_QUEUE_1);
+    const bool uses_window = way == MQTT_BY_QUEUE_1 && source && source->unsettled > 0;
     const bool lacks_room =
         !connection_has_room(&c->conn) || (uses_window && mqtt_window_is_full(&c->window));
     if (o->is_asking || o->uncounted > 0 || lacks_room) {
@@ -404,7 +409,7 @@ void mqtt_backlog_put(const struct mqtt_outbox *o, const struct mqtt_entry *e, s
     uint64_t messages = UINT64_MAX;
     const int64_t end = b->end < b->stored_end ? b->end : b->stored_end;
     if (end != INT64_MAX) {
-        const struct mqtt_source *source = o->client->own[b->way];
+        const struct mqtt_source *source = mqtt_sources_own(&o->client->sources, b->way);
         const int64_t left = end - o->passed[b->way] + (source ? source->unsettled : 0);
         messages = left > 0 ? (uint64_t)left : 0;
     }

@@ -258,7 +258,7 @@ static bool find_stale(struct mqtt_client *c, struct broker_binding *out)
                                   .keys = {mqtt_binding_key(c->service, t, &storage[0]),
                                            mqtt_binding_key(c->service, &other, &storage[1])}};
     for (; search.qos < MQTT_SESSION_QUEUES; search.qos++) {
-        const bool is_own = c->own[search.qos] || c->is_lasting;
+        const bool is_own = mqtt_sources_own(&c->sources, search.qos) || c->is_lasting;
         const struct broker_queue *q =
             is_own ? mqtt_session_queue(session_vhost(&c->session), span_str(c->id), search.qos) : NULL;
         for (int form = 0; q && form < (span_equal(search.keys[0], search.keys[1]) ? 1 : 2); form++) {

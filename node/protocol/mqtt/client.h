@@ -7,6 +7,7 @@
 #include "node/base/minmax.h"
 #include "node/broker/vhosts.h"
 #include "node/connection/connection.h"
+#include "node/protocol/mqtt/deliver.h"
 #include "node/protocol/mqtt/fence.h"
 #include "node/protocol/mqtt/flights.h"
 #include "node/protocol/mqtt/handover.h"
@@ -14,6 +15,7 @@
 #include "node/protocol/mqtt/refusal.h"
 #include "node/protocol/mqtt/service.h"
 #include "node/protocol/mqtt/session_state.h"
+#include "node/protocol/mqtt/sources.h"
 #include "node/protocol/mqtt/steps.h"
 #include "node/protocol/mqtt/takeover.h"
 #include "node/protocol/mqtt/ways.h"
@@ -40,30 +42,6 @@ enum mqtt_state {
     MQTT_STORING,     // It gives up the record, and publishes its will.
     MQTT_ENDED,       // It is freed once its socket and its consumers are gone.
     MQTT_STATES
-};
-
-// A queue that the client consumes from: one of its session's own, or that of a shared subscription.
-struct mqtt_source {
-    struct subscription consumer;
-    struct mqtt_client *client;
-    struct mqtt_subscription *shared;  // NULL for a queue of the session, and after UNSUBSCRIBE.
-    uint64_t untaken_bytes;            // Of deliveries that the socket has not taken.
-    uint32_t unsettled;                // Deliveries that have had their turn and are not settled.
-    enum mqtt_way way : 8;
-    uint64_t position;       // The highest that it has delivered.
-    bool has_had_new;        // A message that was not redelivered.
-    struct queue_wait wait;  // For what `state` says.
-    struct buf shared_filter;
-    struct mqtt_guard joins;  // These two belong to fence.h.
-    struct mqtt_fence *fence;
-    enum mqtt_source_state {
-        MQTT_SOURCE_RUNNING,
-        MQTT_SOURCE_SYNCING,     // It waits until the queue has applied its acknowledgements.
-        MQTT_SOURCE_SYNCED,      // That wait has just ended.
-        MQTT_SOURCE_ENDING,      // It waits for the end of the consumer.
-        MQTT_SOURCE_ABANDONING,  // The same, and then a shared queue without members is deleted.
-        MQTT_SOURCE_STATES
-    } state;
 };
 
 struct mqtt_subscription {
@@ -111,7 +89,6 @@ struct mqtt_client {
     uint8_t version;                // 0 before CONNECT.
     enum metrics_protocol metrics;  // That of its version.
     uint16_t keep_alive_s;
-    uint32_t packet_bytes_max;
     uint32_t own_packet_bytes_max;  // The largest packet that the client may send.
     bool was_accepted;              // It has reached MQTT_OPEN.
 
@@ -121,24 +98,13 @@ struct mqtt_client {
     // subscribe.c
     struct list subscriptions;
     uint32_t subscriptions_count, direct_count;
-    struct topic_tree filters;                     // See matching.c.
-    struct mqtt_outbox *outbox;                    // See outbox.h. It is mostly NULL.
-    struct mqtt_source *own[MQTT_SESSION_QUEUES];  // By QoS. NULL while the session has no such queue.
-    struct map sources;                            // All of them, by address.
-    uint32_t ending_sources;
+    struct topic_tree filters;   // See matching.c.
+    struct mqtt_outbox *outbox;  // See outbox.h. It is mostly NULL.
 
     // deliver.c and flights.c
     struct mqtt_marks *marks;  // See overtaken.c. It is mostly NULL.
-    struct map
-        own_aliases;  // Topic -> the alias that the client has been given for it, as a number in the pointer.
-    uint32_t own_aliases_max;
-    bool has_unsent_copies;       // As MQTT_HAS_UNSENT.
-    bool has_untaken;             // A source may have `untaken_bytes`.
-    uint8_t paused_ways;          // As the sources were last told.
-    struct list fanout_link;      // mqtt_direct.receivers
-    uint64_t last_direct;         // The number of the last message that reached a direct subscription.
-    uint64_t waiting_direct;      // About how many such messages are in the output,
-    uint64_t waiting_since_turn;  // and since when.
+    struct list fanout_link;   // mqtt_direct.receivers
+    uint64_t last_direct;      // The number of the last message that reached a direct subscription.
 
     // The parts.
     struct mqtt_steps steps;                  // steps.c
@@ -151,6 +117,8 @@ struct mqtt_client {
     struct mqtt_refusals refusals;            // refusal.c
     struct mqtt_fences fences;                // fence.c
     struct mqtt_ways ways;                    // ways.c, old_copies.c
+    struct mqtt_sources sources;              // sources.c
+    struct mqtt_delivering delivering;        // deliver.c
 };
 
 struct mqtt_request {
@@ -202,12 +170,6 @@ static inline bool mqtt_is_closed(const struct mqtt_client *c)
     return c->state >= MQTT_CLOSED;
 }
 
-// For the source of a shared subscription. A member that is unsubscribing takes nothing more.
-static inline bool mqtt_source_is_member(const struct mqtt_source *source)
-{
-    return source && source->shared && !source->consumer.is_lost && !source->consumer.is_queue_gone;
-}
-
 // Whether No Local keeps the message from the subscription.
 static inline bool mqtt_is_local(const struct mqtt_subscription *sub, const struct mqtt_message *m)
 {
@@ -233,7 +195,6 @@ static inline struct span mqtt_copy_span(uint8_t **at, struct span from)
 // ---- state.c ----
 
 void mqtt_move(struct mqtt_client *c, enum mqtt_state next);
-void mqtt_source_move(struct mqtt_source *source, enum mqtt_source_state next);
 void mqtt_check_invariants(const struct mqtt_client *c);
 
 // The client runs in the next turn.
@@ -332,30 +293,6 @@ void mqtt_adopt_bindings(struct mqtt_client *c, struct buf *subscriptions);
 
 // Consumes from the queues of the subscriptions that a session has inherited, and then runs mqtt_accept.
 void mqtt_subscriptions_resume(struct mqtt_client *c);
-
-// ---- deliver.c ----
-
-// `shared` is NULL for a queue of the session. `qos` is that in its name, or else 1.
-struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,
-                                      struct mqtt_subscription *shared, uint8_t qos);
-// With `is_abandoned`, the queue of a shared subscription is deleted if this was its last member.
-void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_abandoned);
-// While it ends: the client has never been sent this delivery.
-void mqtt_source_give_back(struct mqtt_source *source, uint64_t number);
-// Appends a PUBLISH to the output, with a topic alias if the client takes them. A large payload is not
-// copied.
-void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p);
-// Returns the steps of matching.
-uint64_t mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
-// For a direct message that the outbox has kept, with its own header.
-void mqtt_deliver_held(struct mqtt_client *c, const struct queue_message *held);
-void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message *stored);
-// Also for a message of handover.h. `sub` is NULL if it has ended.
-void mqtt_deliver_retained(struct mqtt_client *c, const struct mqtt_subscription *sub,
-                           const struct mqtt_message *m, const struct mqtt_origin *origin);
-// Pauses the sources that lack room, or whose turn it is not. Only the next function resumes them.
-void mqtt_deliveries_pause(struct mqtt_client *c);
-void mqtt_deliveries_turn(struct mqtt_client *c);
 
 // held.c. These are for struct connection_ops.
 void mqtt_look_ahead(struct connection *conn, struct span input);

@@ -165,11 +165,8 @@ static void read_settings(struct mqtt_client *c)
     const uint32_t implied_expiry_s = c->version == MQTT_5 || p->connect.is_clean ? 0 : UINT32_MAX;
     mqtt_session_set_expiry(c, mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, implied_expiry_s));
     mqtt_window_init(c, mqtt_properties_number(p->properties, MQTT_RECEIVE_MAX, UINT16_MAX));
-    c->packet_bytes_max = mqtt_properties_number(p->properties, MQTT_PACKET_SIZE_MAX, UINT32_MAX);
-    c->packet_bytes_max = min_u32(c->packet_bytes_max, MQTT_VARINT_MAX);
+    mqtt_deliver_read_limits(c, p->properties);
     c->own_packet_bytes_max = settings->packet_bytes_max;
-    c->own_aliases_max =
-        min_u32(mqtt_properties_number(p->properties, MQTT_TOPIC_ALIAS_MAX, 0), settings->topic_aliases_max);
     c->keep_alive_s = p->connect.keep_alive_s;
     if (c->version == MQTT_5 && settings->keep_alive_max_s > 0) {
         c->keep_alive_s =

@@ -2,7 +2,7 @@
 // MQTT on a connection (node/connection): the limits on packets, and their dispatch.
 #include "node/connection/admit.h"
 #include "node/connection/client.h"
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/outbox.h"
 
 enum {
     LARGE_PACKET_BYTES = 128 << 10,  // A larger one is charged as a message that is still arriving.
@@ -44,15 +44,7 @@ static void on_room_changed(struct connection *conn)
     if (connection_has_room(conn)) {
         connection_wake(conn);
     } else {
-        mqtt_deliveries_pause(client_of(conn));
-    }
-}
-
-static void on_taken(struct connection *conn, size_t bytes)
-{
-    struct mqtt_client *c = client_of(conn);
-    if (c->waiting_direct > 0 && bytes > 0) {
-        c->waiting_direct -= c->waiting_direct * bytes / (connection_output_waiting(conn) + bytes);
+        mqtt_sources_pause(client_of(conn));
     }
 }
 
@@ -180,7 +172,8 @@ static void on_handled(struct connection *conn)
         mqtt_flights_turn(c);
         mqtt_fences_turn(c);
         mqtt_handovers_turn(c);
-        mqtt_deliveries_turn(c);
+        mqtt_outbox_turn(c);
+        mqtt_sources_turn(c);
     }
     if (c->state == MQTT_OPEN) {
         mqtt_session_turn(c);
@@ -247,7 +240,7 @@ static const struct connection_ops OPS = {.frame_size = frame_size,
                                           .run = on_run,
                                           .handled = on_handled,
                                           .room_changed = on_room_changed,
-                                          .taken = on_taken,
+                                          .taken = mqtt_deliver_note_taken,
                                           .heartbeat = mqtt_put_probe,
                                           .is_awaited = mqtt_has_will_due,
                                           .release = mqtt_release_early,
@@ -270,8 +263,8 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     mqtt_refusals_init(c);
     mqtt_fences_init(c);
     mqtt_publish_init(c);
-    map_init_u64(&c->sources);
-    map_init_bytes(&c->own_aliases);
+    mqtt_sources_init(c);
+    mqtt_deliver_init(c);
     mqtt_ways_init(c);
     session_init(&c->session, s->sessions, mqtt_session_protocol(0, peer->is_websocket), peer);
     c->session.handshake_ms = s->settings.login_timeout_ms;

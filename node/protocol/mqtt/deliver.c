@@ -3,13 +3,31 @@
 //
 // Which subscriptions a message matches is decided when it is delivered. Overlapping subscriptions give one
 // delivery at the highest of their QoS.
-#include "node/base/log.h"
-#include "node/base/reply_code.h"
 #include "node/protocol/mqtt/outbox.h"
 #include "node/protocol/mqtt/trace.h"
 
-enum { QOS0_PREFETCH = 256 };  // Such a message is acknowledged as soon as it is in the output.
 enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of two lengths.
+
+void mqtt_deliver_init(struct mqtt_client *c)
+{
+    map_init_bytes(&c->delivering.aliases);
+}
+
+void mqtt_deliver_read_limits(struct mqtt_client *c, struct span properties)
+{
+    struct mqtt_delivering *d = &c->delivering;
+    d->packet_bytes_max = mqtt_properties_number(properties, MQTT_PACKET_SIZE_MAX, UINT32_MAX);
+    d->packet_bytes_max = min_u32(d->packet_bytes_max, MQTT_VARINT_MAX);
+    d->aliases_max = min_u32(mqtt_properties_number(properties, MQTT_TOPIC_ALIAS_MAX, 0),
+                             c->service->settings.topic_aliases_max);
+}
+
+void mqtt_deliver_deinit(struct mqtt_client *c)
+{
+    map_deinit(&c->delivering.aliases);
+}
+
+// ---- one message ----
 
 // What the matching subscriptions ask for. Their ids are in mqtt_service.subscription_ids.
 struct wish {
@@ -128,17 +146,17 @@ static void put_publish(struct mqtt_client *c, const struct mqtt_publish *p)
 // The first short topics keep their aliases for the whole connection.
 void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p)
 {
-    uintptr_t alias = c->own_aliases_max > 0 ? (uintptr_t)map_get_bytes(&c->own_aliases, p->topic) : 0;
-    if ((alias == 0 &&
-         (map_count(&c->own_aliases) == c->own_aliases_max || p->topic.len > MQTT_KEY_BYTES_MAX)) ||
-        mqtt_publish_size(c->version, p) + ALIAS_BYTES_MAX > c->packet_bytes_max) {
+    struct mqtt_delivering *d = &c->delivering;
+    uintptr_t alias = d->aliases_max > 0 ? (uintptr_t)map_get_bytes(&d->aliases, p->topic) : 0;
+    if ((alias == 0 && (map_count(&d->aliases) == d->aliases_max || p->topic.len > MQTT_KEY_BYTES_MAX)) ||
+        mqtt_publish_size(c->version, p) + ALIAS_BYTES_MAX > d->packet_bytes_max) {
         put_publish(c, p);
         return;
     }
     struct mqtt_publish aliased = *p;
     if (alias == 0) {
-        alias = map_count(&c->own_aliases) + 1;
-        map_put_bytes(&c->own_aliases, p->topic, (void *)alias);  // NOLINT(performance-no-int-to-ptr)
+        alias = map_count(&d->aliases) + 1;
+        map_put_bytes(&d->aliases, p->topic, (void *)alias);  // NOLINT(performance-no-int-to-ptr)
     } else {
         aliased.topic.len = 0;
     }
@@ -174,7 +192,7 @@ static void send_message(struct mqtt_client *c, const struct mqtt_message *m, co
                              .properties =
                                  c->version == MQTT_5 ? properties_for(c->service, m) : span_str(""),
                              .payload = m->payload};
-    if (mqtt_publish_size(c->version, &p) > c->packet_bytes_max) {
+    if (mqtt_publish_size(c->version, &p) > c->delivering.packet_bytes_max) {
         c->service->counters[MQTT_COUNT_DROPPED]++;
         mqtt_settle(origin, QUEUE_DISCARD);
     } else if (p.qos > 0) {
@@ -203,14 +221,24 @@ static bool lacks_memory_for(struct mqtt_client *c, uint64_t bytes)
 // mqtt.mailbox_soft_limit counts messages, but only once the socket has had its turn to take them.
 static bool is_too_slow(struct mqtt_client *c)
 {
+    struct mqtt_delivering *d = &c->delivering;
     const struct mqtt_service *s = c->service;
     const size_t waiting = connection_output_waiting(&c->conn);
     if (s->settings.waiting_direct_max == 0) {
         return waiting + mqtt_flights_unsent_bytes(&c->flights) >= c->conn.window;
     }
-    c->waiting_since_turn = c->waiting_direct == 0 ? s->turns : c->waiting_since_turn;
-    return (c->waiting_direct >= s->settings.waiting_direct_max && c->waiting_since_turn != s->turns) ||
+    d->waiting_since_turn = d->waiting_direct == 0 ? s->turns : d->waiting_since_turn;
+    return (d->waiting_direct >= s->settings.waiting_direct_max && d->waiting_since_turn != s->turns) ||
            waiting >= budget_window(s->shared->budget, BUDGET_OUTPUT, UINT64_MAX);
+}
+
+void mqtt_deliver_note_taken(struct connection *conn, size_t bytes)
+{
+    struct mqtt_client *c = container_of(conn, struct mqtt_client, conn);
+    struct mqtt_delivering *d = &c->delivering;
+    if (d->waiting_direct > 0 && bytes > 0) {
+        d->waiting_direct -= d->waiting_direct * bytes / (connection_output_waiting(conn) + bytes);
+    }
 }
 
 // ---- direct subscriptions ----
@@ -228,14 +256,14 @@ static void send_direct(struct mqtt_client *c, struct span exchange, const struc
             mqtt_trace_direct(c, exchange, m);
         }
         send_message(c, m, w, &(struct mqtt_origin){0});
-        c->waiting_direct +=
+        c->delivering.waiting_direct +=
             c->service->settings.waiting_direct_max > 0 && connection_output_waiting(&c->conn) > 0;
     }
 }
 
 static bool comes_directly(struct mqtt_client *c, const struct mqtt_message *m)
 {
-    if (!c->own[0] && !c->own[1]) {
+    if (!mqtt_sources_own(&c->sources, 0) && !mqtt_sources_own(&c->sources, 1)) {
         return true;
     }
     if (!mqtt_has_one_way(&c->ways) || !c->service->direct.knows_queues) {
@@ -275,42 +303,6 @@ void mqtt_deliver_held(struct mqtt_client *c, const struct queue_message *held)
 
 // ---- queues ----
 
-static struct mqtt_source *source_of(struct subscription *consumer)
-{
-    return container_of(consumer, struct mqtt_source, consumer);
-}
-
-static bool is_paused(const struct mqtt_source *source)
-{
-    return (source->client->paused_ways & MQTT_WAY(source->way)) != 0;
-}
-
-static unsigned ways_to_pause(const struct mqtt_client *c)
-{
-    if (c->state != MQTT_OPEN || !connection_has_room(&c->conn) ||
-        mqtt_flights_unsent_bytes(&c->flights) >= c->conn.window) {
-        return MQTT_ALL_WAYS;
-    }
-    return MQTT_ALL_WAYS & ~mqtt_outbox_open_ways(c);
-}
-
-static void set_paused(struct mqtt_client *c, unsigned ways)
-{
-    if (c->paused_ways == ways) {
-        return;
-    }
-    c->paused_ways = (uint8_t)ways;
-    uint32_t pos = 0;
-    for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        subscription_pause(&source->consumer, is_paused(source));
-    }
-}
-
-void mqtt_deliveries_pause(struct mqtt_client *c)
-{
-    set_paused(c, c->paused_ways | ways_to_pause(c));
-}
-
 // Messages of other protocols have no id and at most QoS 1, so equal ones may share a fingerprint.
 static uint64_t fingerprint_of(const struct mqtt_source *source, const struct mqtt_message *m)
 {
@@ -347,12 +339,6 @@ static bool is_redelivered(const struct queue_message *m)
 {
     return (m->acquired_count > 0 && !m->has_foreign_counts) ||
            (m->was_delivered && !message_was_delivered(message_headers_of(m->header)));
-}
-
-static bool is_unsent_copy(const struct mqtt_source *source, const struct queue_message *m)
-{
-    return source->client->has_unsent_copies && source->way != MQTT_BY_SHARED_QUEUE &&
-           m->position > source->position;
 }
 
 // Returns false if the outbox keeps the message for later. A repetition that the client does not get has no
@@ -404,7 +390,7 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
         }
         is_dropped = !follow_earlier_flight(c, &origin, &w);
         if (!is_dropped && origin.is_redelivered && qos_of(&m, &w) == 0) {
-            is_dropped = origin.is_redelivered = !is_unsent_copy(source, stored);
+            is_dropped = origin.is_redelivered = !mqtt_source_has_unsent_copy(source, stored);
         }
     }
     if (!takes_turn(&origin, stored, is_dropped)) {
@@ -427,151 +413,6 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
     }
 }
 
-static void on_deliver(struct subscription *consumer, const struct queue_message *stored)
-{
-    struct mqtt_source *source = source_of(consumer);
-    struct mqtt_client *c = source->client;
-    source->untaken_bytes += stored->body.len;
-    c->has_untaken = true;
-    mqtt_schedule(c);
-    if (mqtt_is_closed(c) || (source->shared_filter.len > 0 && !source->shared)) {
-        return;  // It goes back when the source ends.
-    }
-    mqtt_deliver_queued(source, stored);
-    mqtt_deliveries_pause(c);
-}
-
-static bool on_takes(struct subscription *consumer, uint64_t bytes)
-{
-    struct mqtt_client *c = source_of(consumer)->client;
-    if (bytes == BUDGET_GRANTED) {
-        const bool has_turn = (mqtt_outbox_open_ways(c) & MQTT_WAY(source_of(consumer)->way)) != 0;
-        return c->state == MQTT_OPEN && has_turn && connection_takes(&c->conn, bytes);
-    }
-    return connection_takes(&c->conn, bytes) && !is_paused(source_of(consumer));
-}
-
-static bool is_joining(const struct mqtt_source *source)
-{
-    const struct mqtt_request *r = source->client->request;
-    return r && r->joining && r->joining == source->shared;
-}
-
-static void on_started(struct subscription *consumer)
-{
-    if (is_joining(source_of(consumer))) {
-        mqtt_unblock(source_of(consumer)->client);
-    }
-}
-
-static void on_lost(struct subscription *consumer, const struct session_error *why)
-{
-    struct mqtt_client *c = source_of(consumer)->client;
-    if (is_joining(source_of(consumer))) {
-        mqtt_unblock(c);
-    } else {
-        mqtt_close(c, why->code == REPLY_NOT_FOUND ? MQTT_ADMINISTRATIVE : MQTT_FAILED, why->text);
-    }
-}
-
-// A quorum queue puts returned messages behind those that were returned before. Without a succession, a
-// session therefore takes all its unacknowledged ones at once, even beyond its window, and they go back
-// together.
-static uint32_t prefetch_of(const struct mqtt_client *c, bool is_shared, uint8_t qos)
-{
-    if (qos == 0) {
-        return QOS0_PREFETCH;
-    }
-    return is_shared || mqtt_takeover_succession(&c->takeover) != 0
-               ? mqtt_window_size(&c->window)
-               : max_u32(mqtt_window_size(&c->window),
-                         min_u32(mqtt_flights_inherited_count(&c->flights), c->service->settings.window_max));
-}
-
-struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,
-                                      struct mqtt_subscription *shared, uint8_t qos)
-{
-    static const struct subscription_callbacks callbacks = {
-        .started = on_started, .deliver = on_deliver, .lost = on_lost, .takes = on_takes};
-    struct mqtt_source *source = mem_zalloc(sizeof(*source));
-    const struct subscription_config config = {
-        .callbacks = &callbacks,
-        .protocol = c->metrics,
-        .consume = {.prefetch = prefetch_of(c, shared != NULL, qos),
-                    .tag = span_str("mqtt"),
-                    .succession = shared ? 0 : mqtt_takeover_succession(&c->takeover)}};
-    struct session_error error;
-    if (!topology_queue_find(&c->session, q->name, &error) ||
-        !subscription_start(&source->consumer, &c->session, q, &config, &error)) {
-        log_warning("connection %s: %s", c->session.name, error.text);
-        free(source);
-        return NULL;
-    }
-    source->client = c;
-    source->shared = shared;
-    source->way = shared ? MQTT_BY_SHARED_QUEUE : (enum mqtt_way)qos;
-    if (shared) {
-        buf_span_bytes(&source->shared_filter, shared->terms.filter);
-        mqtt_fence_start(source);
-    }
-    list_init(&source->wait.link);
-    map_put(&c->sources, (uintptr_t)source, source);
-    subscription_pause(&source->consumer, is_paused(source));
-    return source;
-}
-
-static void on_ended(struct queue_wait *w)
-{
-    struct mqtt_source *source = container_of(w, struct mqtt_source, wait);
-    struct mqtt_client *c = source->client;
-    if (source->state == MQTT_SOURCE_ABANDONING && source->shared_filter.len > 0) {
-        mqtt_shared_queue_abandon(c->service, c->session.vhost_name, buf_span(&source->shared_filter));
-    }
-    c->ending_sources--;
-    mqtt_schedule(c);
-    buf_deinit(&source->shared_filter);
-    free(source);
-}
-
-// The next connection's consumer puts what has come back in its order again.
-static bool gives_back(const struct mqtt_source *source)
-{
-    return source->way != MQTT_BY_SHARED_QUEUE && mqtt_takeover_succession(&source->client->takeover) != 0;
-}
-
-void mqtt_source_give_back(struct mqtt_source *source, uint64_t number)
-{
-    if (gives_back(source)) {
-        subscription_settle(&source->consumer, number, number, QUEUE_WITHHELD);
-    }
-}
-
-void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_abandoned)
-{
-    struct mqtt_client *c = source->client;
-    map_remove(&c->sources, (uintptr_t)source);
-    if (gives_back(source) && (is_paused(source) || mqtt_flights_have_unsent(&c->flights))) {
-        subscription_revoke(&source->consumer);  // What is marked as redelivered is not sent at QoS 0.
-    }
-    mqtt_outbox_forget_source(source);
-    mqtt_fence_end(source);
-    mqtt_handovers_forget_source(source);
-    mqtt_flights_forget_source(c, source);
-    if (source->shared) {
-        source->shared->source = NULL;
-    }
-    for (uint8_t qos = 0; qos <= 1; qos++) {
-        c->own[qos] = c->own[qos] == source ? NULL : c->own[qos];
-    }
-    mqtt_source_move(source, is_abandoned ? MQTT_SOURCE_ABANDONING : MQTT_SOURCE_ENDING);
-    list_remove(&source->wait.link);
-    source->wait.done = on_ended;
-    c->ending_sources++;
-    if (!subscription_end(&source->consumer, cause, &source->wait)) {
-        on_ended(&source->wait);
-    }
-}
-
 // ---- retained messages ----
 
 void mqtt_deliver_retained(struct mqtt_client *c, const struct mqtt_subscription *sub,
@@ -588,21 +429,4 @@ void mqtt_deliver_retained(struct mqtt_client *c, const struct mqtt_subscription
     }
     follow_earlier_flight(c, origin, &w);
     send_message(c, m, &w, origin);
-}
-
-void mqtt_deliveries_turn(struct mqtt_client *c)
-{
-    mqtt_outbox_turn(c);
-    set_paused(c, ways_to_pause(c));
-    if (c->paused_ways != MQTT_ALL_WAYS) {
-        uint32_t pos = 0;
-        for (struct mqtt_source *source;
-             c->has_untaken && (source = map_next(&c->sources, &pos, NULL, NULL));) {
-            if (source->untaken_bytes > 0) {
-                subscription_taken(&source->consumer, source->untaken_bytes);
-            }
-            source->untaken_bytes = 0;
-        }
-        c->has_untaken = false;
-    }
 }

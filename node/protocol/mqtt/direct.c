@@ -172,7 +172,7 @@ bool mqtt_direct_is_queued_for(const struct mqtt_client *c)
         d->steps += count;
     }
     for (size_t qos = 0; count > 0 && qos < MQTT_SESSION_QUEUES; qos++) {
-        const struct mqtt_source *own = c->own[qos];
+        const struct mqtt_source *own = mqtt_sources_own(&c->sources, qos);
         if (own && bsearch(&own->consumer.group, d->queues.ptr, count, sizeof(uint64_t), compare_groups)) {
             return true;
         }

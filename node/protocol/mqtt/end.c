@@ -62,10 +62,7 @@ void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why)
 void mqtt_release(struct mqtt_client *c)
 {
     mqtt_refusals_end(c);
-    uint32_t pos = 0;
-    for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        mqtt_source_end(source, QUEUE_END_DISCONNECTED, !mqtt_session_outlasts_connection(c));
-    }
+    mqtt_sources_end(c, false);
     list_each(item, &c->subscriptions)
     {
         mqtt_direct_remove(list_entry(item, struct mqtt_subscription, link));
@@ -83,7 +80,7 @@ static bool is_drained(struct mqtt_client *c)
         }
         return false;
     }
-    if (c->ending_sources == 0 && mqtt_publish_unconfirmed(&c->publishing) == 0) {
+    if (!mqtt_sources_are_ending(&c->sources) && mqtt_publish_unconfirmed(&c->publishing) == 0) {
         return true;
     }
     const struct broker_vhost *v = broker_vhost_find(c->service->shared->broker, c->session.vhost_name);
@@ -114,8 +111,8 @@ static void client_free(struct mqtt_client *c)
     mqtt_publish_deinit(c);
     mqtt_flights_deinit(c);
     mqtt_ways_deinit(c);
-    map_deinit(&c->sources);
-    map_deinit(&c->own_aliases);
+    mqtt_sources_deinit(c);
+    mqtt_deliver_deinit(c);
     connection_deinit(&c->conn);
     session_deinit(&c->session);
     mqtt_steps_deinit(c);
@@ -141,7 +138,8 @@ void mqtt_end_turn(struct mqtt_client *c)
         connection_close(&c->conn);
         mqtt_move(c, MQTT_ENDED);
     }
-    if (c->state == MQTT_ENDED && c->ending_sources == 0 && c->conn.state == CONNECTION_DETACHED) {
+    if (c->state == MQTT_ENDED && !mqtt_sources_are_ending(&c->sources) &&
+        c->conn.state == CONNECTION_DETACHED) {
         client_free(c);
     }
 }

@@ -54,18 +54,13 @@ void mqtt_release_early(struct connection *conn)
     if (c->state != MQTT_OPEN) {
         return;
     }
-    struct mqtt_source *source;
-    for (uint32_t pos = 0; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        if (source->shared || !c->is_lasting) {
-            mqtt_source_end(source, QUEUE_END_DISCONNECTED, !mqtt_session_outlasts_connection(c));
-        }
-    }
+    mqtt_sources_end(c, c->is_lasting);
     if (!c->is_lasting) {
         topology_release(NULL, &c->session, NULL);
     }
     const bool is_input_known = conn->is_input_ended || conn->departed_checks >= UNREAD_CHECKS;
     if (is_input_known && !c->has_goodbye_ahead &&
-        (mqtt_session_will_bytes(&c->session_state) > 0 || map_count(&c->sources) > 0)) {
+        (mqtt_session_will_bytes(&c->session_state) > 0 || mqtt_sources_are_running(&c->sources))) {
         log_warning("connection %s: closing: the client has gone without a DISCONNECT, so %zu bytes that "
                     "were held back are dropped",
                     c->session.name, connection_input_waiting(conn));

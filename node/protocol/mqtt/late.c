@@ -142,7 +142,8 @@ static void check_queue(struct mqtt_outbox *o, enum mqtt_way way)
     add_backlogs(o);
     if (!o->is_asking) {
         o->asked_way = way;
-        o->is_asking = subscription_ask_counts(&o->client->own[way]->consumer, POSITION_MS, on_position, o);
+        o->is_asking = subscription_ask_counts(&mqtt_sources_own(&o->client->sources, way)->consumer,
+                                               POSITION_MS, on_position, o);
     }
 }
 

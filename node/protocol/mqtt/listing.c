@@ -71,7 +71,7 @@ static void alarms_changed(struct session *session, uint32_t alarms)
 
 static void cursor_open(struct channel_cursor *at, const struct session *session)
 {
-    map_cursor_open(&at->consumers, &client_of(session)->sources);
+    mqtt_sources_open_cursor(&client_of(session)->sources, &at->consumers);
 }
 
 static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,

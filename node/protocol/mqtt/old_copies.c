@@ -19,7 +19,7 @@ void mqtt_old_copies_end(struct mqtt_client *c)
     if (c->ways.has_one_way || !mqtt_routes_one_way(c->service)) {
         return;
     }
-    if (c->own[0] && c->own[1]) {
+    if (mqtt_sources_own(&c->sources, 0) && mqtt_sources_own(&c->sources, 1)) {
         mqtt_backlog_add_old_copies(c);
     } else {
         c->ways.has_one_way = true;

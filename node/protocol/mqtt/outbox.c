@@ -238,7 +238,7 @@ static bool deliver_early(struct mqtt_outbox *o)
         } else if (way == MQTT_DIRECTLY) {
             mqtt_deliver_held(c, &e->message);
         } else {
-            mqtt_deliver_queued(c->own[way], &e->message);
+            mqtt_deliver_queued(mqtt_sources_own(&c->sources, way), &e->message);
         }
         free(e);
         return true;

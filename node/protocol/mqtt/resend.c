@@ -351,7 +351,7 @@ bool mqtt_resend_advance(struct mqtt_outbox *o, struct mqtt_entry *e)
     if (e->kind == MQTT_RESEND_RETAINED) {
         return advance_retained(o, resend_of(e));
     }
-    if (!o->client->own[MQTT_BY_QUEUE_1]) {
+    if (!mqtt_sources_own(&o->client->sources, MQTT_BY_QUEUE_1)) {
         mqtt_resend_note_empty_queue(o);
         return true;
     }

@@ -80,16 +80,16 @@ void mqtt_subscriptions_resume(struct mqtt_client *c)
     if (restore_next(c)) {
         return;
     }
-    mqtt_deliveries_pause(c);  // No message may come before CONNACK.
+    mqtt_sources_pause(c);  // No message may come before CONNACK.
     // A queue may still hold messages after the last UNSUBSCRIBE, and must not expire while the client is
     // here.
     for (uint8_t qos = 0; qos <= 1; qos++) {
         const struct broker_queue *q = mqtt_session_queue(session_vhost(&c->session), span_str(c->id), qos);
-        if (q && !c->own[qos]) {
+        if (q && !mqtt_sources_own(&c->sources, qos)) {
             if (!may_read(c, q)) {
                 return;
             }
-            c->own[qos] = mqtt_source_start(c, q, NULL, qos);
+            mqtt_source_start(c, q, NULL, qos);
         }
     }
     list_each(item, &c->subscriptions)

@@ -148,7 +148,7 @@ void mqtt_retained_grant(struct mqtt_subscription *sub, bool is_new, unsigned wa
     scans->is_new = is_new;
     list_remove(&scans->link);
     list_add_tail(&mqtt_outbox_of(sub->client)->granted, &scans->link);
-    mqtt_deliveries_pause(sub->client);
+    mqtt_sources_pause(sub->client);
 }
 
 bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to)

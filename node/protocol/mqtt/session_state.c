@@ -286,7 +286,7 @@ void mqtt_session_load(struct mqtt_client *c, const struct mqtt_session_record *
     mqtt_receipts_load(c, record->receipts);
     mqtt_flights_load(c, record->flights);
     mqtt_ways_load(c, record->flags);
-    c->has_unsent_copies = (record->flags & MQTT_HAS_UNSENT) && !(record->flags & MQTT_LACKS_FLIGHTS);
+    mqtt_sources_load(c, record->flags);
     if (record->flags & MQTT_HAS_UNSETTLED) {
         mqtt_handovers_note_unsettled(c);
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The states of a client and of its consumers with their allowed moves, and its invariants.
+// The states of a client with their allowed moves, and its invariants.
 #include "node/base/moves.h"
 #include "node/protocol/mqtt/client.h"
 
@@ -14,13 +14,6 @@ static const uint32_t CLIENT_MOVES[MQTT_STATES] = {
     [MQTT_CLOSED] = MOVE_TO(MQTT_DRAINING),
     [MQTT_DRAINING] = MOVE_TO(MQTT_STORING),
     [MQTT_STORING] = MOVE_TO(MQTT_ENDED),
-};
-
-#define TO_END (MOVE_TO(MQTT_SOURCE_ENDING) | MOVE_TO(MQTT_SOURCE_ABANDONING))
-static const uint32_t SOURCE_MOVES[MQTT_SOURCE_STATES] = {
-    [MQTT_SOURCE_RUNNING] = MOVE_TO(MQTT_SOURCE_SYNCING) | TO_END,
-    [MQTT_SOURCE_SYNCING] = MOVE_TO(MQTT_SOURCE_SYNCED) | TO_END,
-    [MQTT_SOURCE_SYNCED] = MOVE_TO(MQTT_SOURCE_RUNNING) | TO_END,
 };
 
 void mqtt_check_invariants(const struct mqtt_client *c)
@@ -39,7 +32,7 @@ void mqtt_check_invariants(const struct mqtt_client *c)
     assert(c->was_accepted || !mqtt_publish_is_active(&c->publishing));
     mqtt_session_check(&c->session_state);
     assert(mqtt_window_used(&c->window) <= mqtt_flights_ids_count(&c->flights));
-    assert(c->state < MQTT_DRAINING || map_count(&c->sources) == 0);
+    assert(c->state < MQTT_DRAINING || !mqtt_sources_are_running(&c->sources));
     assert(c->state < MQTT_STORING ||
            (mqtt_steps_state(&c->steps) != MQTT_ANSWER && !mqtt_publish_is_active(&c->publishing)));
     assert(c->state != MQTT_ENDED || !mqtt_session_is_saving(&c->session_state));
@@ -51,10 +44,4 @@ void mqtt_move(struct mqtt_client *c, enum mqtt_state next)
     c->state = next;
     c->was_accepted |= next == MQTT_OPEN;
     mqtt_check_invariants(c);
-}
-
-void mqtt_source_move(struct mqtt_source *source, enum mqtt_source_state next)
-{
-    assert(move_is_allowed(SOURCE_MOVES, source->state, next));
-    source->state = next;
 }

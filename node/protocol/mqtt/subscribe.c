@@ -80,17 +80,17 @@ bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms
 static bool consume(struct mqtt_client *c, struct mqtt_subscription *sub, const struct mqtt_terms *t)
 {
     const bool is_shared = mqtt_filter_is_shared(t->filter);
-    struct mqtt_source **source = is_shared ? &sub->source : &c->own[mqtt_queue_qos(t)];
-    const struct broker_queue *q = *source ? NULL : mqtt_queue_of(c, t);
+    struct mqtt_source *source = is_shared ? sub->source : mqtt_sources_own(&c->sources, mqtt_queue_qos(t));
+    const struct broker_queue *q = source ? NULL : mqtt_queue_of(c, t);
     if (q) {
-        *source = mqtt_source_start(c, q, is_shared ? sub : NULL, mqtt_queue_qos(t));
+        source = mqtt_source_start(c, q, is_shared ? sub : NULL, mqtt_queue_qos(t));
     }
     // The acknowledgement of a QoS 2 message must be proven to be stored (flights.c, handover.c).
-    if (*source && (c->is_lasting || is_shared) && (t->options & MQTT_OPTION_QOS) == 2 &&
-        !(*source)->consumer.is_queue_gone) {
-        queue_session_set_transactional((*source)->consumer.queue);
+    if (source && (c->is_lasting || is_shared) && (t->options & MQTT_OPTION_QOS) == 2 &&
+        !source->consumer.is_queue_gone) {
+        queue_session_set_transactional(source->consumer.queue);
     }
-    return *source != NULL;
+    return source != NULL;
 }
 
 bool mqtt_subscription_consume(struct mqtt_subscription *sub)

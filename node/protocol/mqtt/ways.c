@@ -116,7 +116,8 @@ static bool may_overlap(struct span a, struct span b)
 // Which of the ways `among` have a subscription that shares a topic with the filter.
 static unsigned overlapping_ways(const struct mqtt_client *c, struct span filter, unsigned among)
 {
-    among &= (c->own[0] ? MQTT_WAY(MQTT_BY_QUEUE_0) : 0) | (c->own[1] ? MQTT_WAY(MQTT_BY_QUEUE_1) : 0) |
+    among &= (mqtt_sources_own(&c->sources, 0) ? MQTT_WAY(MQTT_BY_QUEUE_0) : 0) |
+             (mqtt_sources_own(&c->sources, 1) ? MQTT_WAY(MQTT_BY_QUEUE_1) : 0) |
              (c->direct_count > 0 ? MQTT_WAY(MQTT_DIRECTLY) : 0);
     unsigned found = 0;
     uint32_t compared = 0;

@@ -23,12 +23,7 @@ static void resize(struct mqtt_client *c, uint32_t window)
         return;
     }
     c->window.size = window;
-    uint32_t pos = 0;
-    for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        if (source != c->own[0]) {
-            subscription_set_prefetch(&source->consumer, window);
-        }
-    }
+    mqtt_sources_set_prefetch(c, window);
 }
 
 void mqtt_window_note_sent(struct mqtt_client *c)
