@@ -232,9 +232,9 @@ static bool is_wanted(const struct stale_search *search, const struct broker_bin
         return read_arguments(binding->arguments, &bound) == (c->version == MQTT_5) &&
                bound.options == own->terms.options && bound.id == own->terms.id;
     }
-    list_each(item, &c->subscriptions)
+    mqtt_subscriptions_each(sub, &c->subscriptions)
     {
-        if (uses(search, list_entry(item, struct mqtt_subscription, link), binding->key)) {
+        if (uses(search, sub, binding->key)) {
             return true;
         }
     }

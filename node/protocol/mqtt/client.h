@@ -17,6 +17,7 @@
 #include "node/protocol/mqtt/session_state.h"
 #include "node/protocol/mqtt/sources.h"
 #include "node/protocol/mqtt/steps.h"
+#include "node/protocol/mqtt/subscriptions.h"
 #include "node/protocol/mqtt/takeover.h"
 #include "node/protocol/mqtt/ways.h"
 #include "node/protocol/mqtt/window.h"
@@ -42,22 +43,6 @@ enum mqtt_state {
     MQTT_STORING,     // It gives up the record, and publishes its will.
     MQTT_ENDED,       // It is freed once its socket and its consumers are gone.
     MQTT_STATES
-};
-
-struct mqtt_subscription {
-    struct list link;  // mqtt_client.subscriptions
-    struct mqtt_client *client;
-    struct mqtt_terms terms;  // The filter lies behind this struct.
-    enum mqtt_binding_state {
-        MQTT_BINDING_IS_READY,
-        MQTT_BINDING_IS_INHERITED,  // resume.c has yet to look at it.
-        MQTT_BINDING_IS_LOST,       // The same, and its queue was gone.
-    } binding;
-    struct mqtt_subscription *same_filter;  // See matching.c.
-    struct mqtt_scans *scans;               // See retained_send.c.
-    struct topic_node *node;                // Set if the subscription is direct.
-    struct list direct_link;                // In that node.
-    struct mqtt_source *source;             // Set if it is shared.
 };
 
 struct mqtt_client {
@@ -96,9 +81,7 @@ struct mqtt_client {
     bool is_lasting;  // Its record holds the whole session, which may outlast the connection.
 
     // subscribe.c
-    struct list subscriptions;
-    uint32_t subscriptions_count, direct_count;
-    struct topic_tree filters;   // See matching.c.
+    uint32_t direct_count;
     struct mqtt_outbox *outbox;  // See outbox.h. It is mostly NULL.
 
     // deliver.c and flights.c
@@ -119,6 +102,7 @@ struct mqtt_client {
     struct mqtt_ways ways;                    // ways.c, old_copies.c
     struct mqtt_sources sources;              // sources.c
     struct mqtt_delivering delivering;        // deliver.c
+    struct mqtt_subscriptions subscriptions;  // subscriptions.c
 };
 
 struct mqtt_request {
@@ -246,22 +230,8 @@ void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p);
 void mqtt_handle_filters(struct mqtt_client *c);  // The request is a SUBSCRIBE or an UNSUBSCRIBE.
 // Whether the client may have the subscription and, unless it is direct, its binding.
 bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms *t, bool is_direct);
-struct mqtt_subscription *mqtt_subscription_add(struct mqtt_client *c, const struct mqtt_terms *t);
-void mqtt_subscription_free(struct mqtt_subscription *sub);
 // Makes sure that the client consumes from the subscription's queue. Returns false if it cannot.
 MUST_USE bool mqtt_subscription_consume(struct mqtt_subscription *sub);
-
-// ---- matching.c ----
-
-// For a subscription that is in the client's list, and counted.
-void mqtt_matching_add(struct mqtt_subscription *sub);
-void mqtt_matching_remove(struct mqtt_subscription *sub);
-struct mqtt_subscription *mqtt_subscription_find(const struct mqtt_client *c, struct span filter);
-// Passes each subscription that matches and is not shared. Returns how many filters or levels it has
-// compared.
-typedef void mqtt_match_fn(void *ctx, const struct mqtt_subscription *sub);
-uint64_t mqtt_subscriptions_match(const struct mqtt_client *c, struct span topic, mqtt_match_fn *each,
-                                  void *ctx);
 
 // ---- retained_publish.c ----
 

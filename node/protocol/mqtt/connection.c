@@ -257,7 +257,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     c->service = s;
     mqtt_steps_init(c);
     list_init(&c->fanout_link);
-    list_init(&c->subscriptions);
+    mqtt_subscriptions_init(c);
     mqtt_flights_init(c);
     mqtt_handovers_init(c);
     mqtt_refusals_init(c);

@@ -63,9 +63,9 @@ void mqtt_release(struct mqtt_client *c)
 {
     mqtt_refusals_end(c);
     mqtt_sources_end(c, false);
-    list_each(item, &c->subscriptions)
+    mqtt_subscriptions_each(sub, &c->subscriptions)
     {
-        mqtt_direct_remove(list_entry(item, struct mqtt_subscription, link));
+        mqtt_direct_remove(sub);
     }
     mqtt_flights_forget_retained(c);
     list_remove(&c->fanout_link);
@@ -103,10 +103,7 @@ static void client_free(struct mqtt_client *c)
     mqtt_handovers_deinit(c);
     mqtt_outbox_free(c);
     mqtt_marks_free(c);
-    list_each(item, &c->subscriptions)
-    {
-        mqtt_subscription_free(list_entry(item, struct mqtt_subscription, link));
-    }
+    mqtt_subscriptions_deinit(c);
     mqtt_request_free(c);
     mqtt_publish_deinit(c);
     mqtt_flights_deinit(c);

@@ -50,9 +50,8 @@ static void access_changed(struct session *session)
     if (mqtt_is_closed(c)) {
         return;
     }
-    list_each(item, &c->subscriptions)
+    mqtt_subscriptions_each(sub, &c->subscriptions)
     {
-        const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
         if (!mqtt_subscription_is_allowed(c, &sub->terms, sub->node != NULL)) {
             mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may no longer have one of its subscriptions");
             return;

@@ -399,9 +399,8 @@ static void load_entry(struct loading *l, const struct mqtt_owed *owed)
 
 static void index_subscriptions(struct loading *l)
 {
-    list_each(item, &l->client->subscriptions)
+    mqtt_subscriptions_each(sub, &l->client->subscriptions)
     {
-        struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
         map_put(&l->subscriptions, hash_bytes(sub->terms.filter), sub);
     }
 }

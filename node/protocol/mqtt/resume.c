@@ -26,9 +26,8 @@ static void after_declaring(struct mqtt_client *c)
 static bool restore_next(struct mqtt_client *c)
 {
     uint32_t count = 0;
-    list_each(item, &c->subscriptions)
+    mqtt_subscriptions_each(sub, &c->subscriptions)
     {
-        struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
         if (sub->binding == MQTT_BINDING_IS_READY) {
             continue;
         }
@@ -92,9 +91,8 @@ void mqtt_subscriptions_resume(struct mqtt_client *c)
             mqtt_source_start(c, q, NULL, qos);
         }
     }
-    list_each(item, &c->subscriptions)
+    mqtt_subscriptions_each(sub, &c->subscriptions)
     {
-        struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
         const bool is_new_source = !sub->source && mqtt_filter_is_shared(sub->terms.filter);
         const struct broker_queue *q = is_new_source ? mqtt_queue_of(c, &sub->terms) : NULL;
         if (q && !may_read(c, q)) {

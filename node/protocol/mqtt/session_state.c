@@ -233,9 +233,9 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
 {
     struct buf subscriptions = {0}, receipts = {0}, flights = {0}, outbox = {0}, guards = {0};
     if (c->was_accepted) {
-        list_each(item, &c->subscriptions)
+        mqtt_subscriptions_each(sub, &c->subscriptions)
         {
-            const struct mqtt_terms *t = &list_entry(item, struct mqtt_subscription, link)->terms;
+            const struct mqtt_terms *t = &sub->terms;
             if (c->is_lasting || mqtt_filter_is_shared(t->filter)) {
                 mqtt_terms_put(&subscriptions, t);
             }

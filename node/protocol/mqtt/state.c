@@ -26,7 +26,7 @@ void mqtt_check_invariants(const struct mqtt_client *c)
     assert(c->state != MQTT_ENDED || c->conn.state >= CONNECTION_CLOSED);
     assert(mqtt_takeover_successor(&c->takeover) == MQTT_NO_SUCCESSOR || mqtt_is_closed(c));
     assert(c->state >= MQTT_BEGINNING ||
-           (c->subscriptions_count == 0 && !mqtt_session_is_saving(&c->session_state)));
+           (mqtt_subscriptions_count(&c->subscriptions) == 0 && !mqtt_session_is_saving(&c->session_state)));
     assert(c->state != MQTT_OPEN || !c->is_lasting ||
            mqtt_session_ownership(&c->session_state) == MQTT_HAS_RECORD);
     assert(c->was_accepted || !mqtt_publish_is_active(&c->publishing));

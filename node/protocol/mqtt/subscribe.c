@@ -4,20 +4,9 @@
 #include "node/broker/policies/policies.h"
 #include "node/protocol/mqtt/outbox.h"
 
-enum { LEVEL_BYTES = 96, JOIN_ATTEMPTS_MAX = 8 };
+enum { JOIN_ATTEMPTS_MAX = 8 };
 // Of all filters in a session's record. The rest of it is for its will and its packet ids.
 enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2, STORED_FILTERS_MAX = 16384 };
-
-// Each level may need a node in the tree of direct subscriptions.
-static uint64_t memory_of(struct span filter)
-{
-    uint64_t bytes = sizeof(struct mqtt_subscription) + filter.len;
-    struct mqtt_levels levels = {.rest = filter};
-    for (struct span level; mqtt_levels_next(&levels, &level);) {
-        bytes += LEVEL_BYTES + level.len;
-    }
-    return bytes;
-}
 
 static bool is_stored(const struct mqtt_client *c, struct span filter)
 {
@@ -27,9 +16,9 @@ static bool is_stored(const struct mqtt_client *c, struct span filter)
 static bool can_store(const struct mqtt_client *c, struct span filter)
 {
     size_t bytes = filter.len, count = 1;
-    list_each(item, &c->subscriptions)
+    mqtt_subscriptions_each(sub, &c->subscriptions)
     {
-        const struct span other = list_entry(item, struct mqtt_subscription, link)->terms.filter;
+        const struct span other = sub->terms.filter;
         bytes += is_stored(c, other) ? other.len : 0;
         count += is_stored(c, other);
     }
@@ -40,33 +29,10 @@ static bool can_store(const struct mqtt_client *c, struct span filter)
 // A client may always have one subscription.
 static bool has_room(const struct mqtt_client *c, struct span filter)
 {
-    return c->subscriptions_count < c->service->settings.subscriptions_max &&
+    return mqtt_subscriptions_count(&c->subscriptions) < c->service->settings.subscriptions_max &&
            (!is_stored(c, filter) || can_store(c, filter)) &&
-           (c->subscriptions_count == 0 || !budget_is_spent(c->service->shared->budget, BUDGET_MQTT));
-}
-
-struct mqtt_subscription *mqtt_subscription_add(struct mqtt_client *c, const struct mqtt_terms *t)
-{
-    struct mqtt_subscription *sub = mem_alloc(sizeof(*sub) + t->filter.len);
-    *sub = (struct mqtt_subscription){.client = c, .terms = *t};
-    sub->terms.filter.ptr = memcpy(sub + 1, t->filter.ptr, t->filter.len);
-    list_add_tail(&c->subscriptions, &sub->link);
-    c->subscriptions_count++;
-    mqtt_matching_add(sub);
-    budget_charge(c->service->shared->budget, BUDGET_MQTT, memory_of(t->filter));
-    return sub;
-}
-
-void mqtt_subscription_free(struct mqtt_subscription *sub)
-{
-    mqtt_direct_remove(sub);
-    mqtt_retained_forget(sub);
-    mqtt_resend_forget(sub);
-    mqtt_matching_remove(sub);
-    list_remove(&sub->link);
-    sub->client->subscriptions_count--;
-    budget_release(sub->client->service->shared->budget, BUDGET_MQTT, memory_of(sub->terms.filter));
-    free(sub);
+           (mqtt_subscriptions_count(&c->subscriptions) == 0 ||
+            !budget_is_spent(c->service->shared->budget, BUDGET_MQTT));
 }
 
 bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms *t, bool is_direct)

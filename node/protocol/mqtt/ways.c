@@ -121,9 +121,11 @@ static unsigned overlapping_ways(const struct mqtt_client *c, struct span filter
              (c->direct_count > 0 ? MQTT_WAY(MQTT_DIRECTLY) : 0);
     unsigned found = 0;
     uint32_t compared = 0;
-    for (const struct list *item = c->subscriptions.next; found != among && item != &c->subscriptions;
-         item = item->next) {
-        const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
+    mqtt_subscriptions_each(sub, &c->subscriptions)
+    {
+        if (found == among) {
+            break;
+        }
         const unsigned way = MQTT_WAY(way_of(sub));
         if (!sub->source && (way & among & ~found) &&
             (++compared > COMPARED_MAX || may_overlap(sub->terms.filter, filter))) {

@@ -20,7 +20,7 @@ static void add_connection(void *ctx, struct session *session)
     json_object_set_new(row, "will_msg", json_boolean(mqtt_session_will_bytes(&c->session_state) > 0));
     json_object_set_new(row, "exchange", json_string(c->service->settings.exchange));
     json_object_set_new(row, "prefetch", json_integer(mqtt_window_size(&c->window)));
-    json_object_set_new(row, "subscriptions", json_integer(c->subscriptions_count));
+    json_object_set_new(row, "subscriptions", json_integer(mqtt_subscriptions_count(&c->subscriptions)));
     json_object_set_new(row, "messages_unacknowledged", json_integer(mqtt_window_used(&c->window)));
     json_object_set_new(row, "messages_unconfirmed",
                         json_integer((json_int_t)mqtt_publish_unconfirmed(&c->publishing)));
