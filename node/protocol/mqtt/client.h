@@ -8,6 +8,7 @@
 #include "node/broker/vhosts.h"
 #include "node/connection/connection.h"
 #include "node/protocol/mqtt/deliver.h"
+#include "node/protocol/mqtt/direct.h"
 #include "node/protocol/mqtt/fence.h"
 #include "node/protocol/mqtt/flights.h"
 #include "node/protocol/mqtt/handover.h"
@@ -81,13 +82,10 @@ struct mqtt_client {
     bool is_lasting;  // Its record holds the whole session, which may outlast the connection.
 
     // subscribe.c
-    uint32_t direct_count;
     struct mqtt_outbox *outbox;  // See outbox.h. It is mostly NULL.
 
     // deliver.c and flights.c
     struct mqtt_marks *marks;  // See overtaken.c. It is mostly NULL.
-    struct list fanout_link;   // mqtt_direct.receivers
-    uint64_t last_direct;      // The number of the last message that reached a direct subscription.
 
     // The parts.
     struct mqtt_steps steps;                  // steps.c
@@ -103,6 +101,7 @@ struct mqtt_client {
     struct mqtt_sources sources;              // sources.c
     struct mqtt_delivering delivering;        // deliver.c
     struct mqtt_subscriptions subscriptions;  // subscriptions.c
+    struct mqtt_receiver receiver;            // direct.c, fanout.c
 };
 
 struct mqtt_request {

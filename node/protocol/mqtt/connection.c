@@ -256,7 +256,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     struct mqtt_client *c = mem_zalloc(sizeof(*c));
     c->service = s;
     mqtt_steps_init(c);
-    list_init(&c->fanout_link);
+    mqtt_receiver_init(c);
     mqtt_subscriptions_init(c);
     mqtt_flights_init(c);
     mqtt_handovers_init(c);

@@ -24,6 +24,20 @@ static uint64_t interests_in(struct span vhost, struct span topic)
     return UINT64_C(1) << interest_of(vhost, topic) | UINT64_C(1) << interest_of(vhost, span_str(""));
 }
 
+void mqtt_receiver_init(struct mqtt_client *c)
+{
+    list_init(&c->receiver.link);
+}
+
+void mqtt_receiver_end(struct mqtt_client *c)
+{
+    mqtt_subscriptions_each(sub, &c->subscriptions)
+    {
+        mqtt_direct_remove(sub);
+    }
+    list_remove(&c->receiver.link);
+}
+
 void mqtt_direct_add(struct mqtt_subscription *sub)
 {
     struct mqtt_direct *d = &sub->client->service->direct;
@@ -38,7 +52,7 @@ void mqtt_direct_add(struct mqtt_subscription *sub)
         sub->node->value = mem_alloc(sizeof(struct list));
         list_init(sub->node->value);
     }
-    sub->client->direct_count++;
+    sub->client->receiver.subscriptions_count++;
     list_add_tail(sub->node->value, &sub->direct_link);
     d->counts[interest_of(vhost, sub->terms.filter)]++;
     mqtt_filters_count(&d->filters, vhost, sub->terms.filter, true, &d->changes);
@@ -53,7 +67,7 @@ void mqtt_direct_remove(struct mqtt_subscription *sub)
     d->counts[interest_of(sub->client->session.vhost_name, sub->terms.filter)]--;
     mqtt_filters_count(&d->filters, sub->client->session.vhost_name, sub->terms.filter, false, &d->changes);
     sub->client->service->peers.announce_at_ns = 0;
-    sub->client->direct_count--;
+    sub->client->receiver.subscriptions_count--;
     list_remove(&sub->direct_link);
     struct topic_tree *tree = map_get_bytes(&d->vhosts, sub->client->session.vhost_name);
     struct list *others = sub->node->value;
@@ -183,7 +197,7 @@ bool mqtt_direct_is_queued_for(const struct mqtt_client *c)
 bool mqtt_direct_has_reached(const struct mqtt_client *c, uint64_t mark)
 {
     const uint64_t taken = c->service->direct.backlog_taken;
-    return taken > mark || (taken == mark && list_is_empty(&c->fanout_link));
+    return taken > mark || (taken == mark && list_is_empty(&c->receiver.link));
 }
 
 struct match {
@@ -202,12 +216,12 @@ static void deliver_to(void *ctx, void *value)
     {
         struct mqtt_client *c = list_entry(item, struct mqtt_subscription, direct_link)->client;
         m->service->direct.steps++;
-        if (c->last_direct == m->service->direct.messages) {
+        if (c->receiver.last_message == m->service->direct.messages) {
             continue;
         }
-        c->last_direct = m->service->direct.messages;
+        c->receiver.last_message = m->service->direct.messages;
         if (m->is_large) {
-            list_add_tail(&m->service->direct.receivers, &c->fanout_link);
+            list_add_tail(&m->service->direct.receivers, &c->receiver.link);
         } else {
             m->service->direct.steps += mqtt_deliver_direct(c, m->exchange, &m->message) + m->copy_steps;
         }

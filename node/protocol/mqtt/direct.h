@@ -29,7 +29,7 @@ struct mqtt_direct {
     uint64_t messages;           // Numbers them, so that a client gets each only once.
     uint64_t steps;              // The work of matching in this turn.
     struct mqtt_fanout *fanout;  // A large message that some subscribers have yet to get, or NULL.
-    struct list receivers;       // mqtt_client.fanout_link: those subscribers.
+    struct list receivers;       // mqtt_receiver.link: those subscribers.
     struct buf backlog;          // Messages that wait for a later turn, from backlog_pos on.
     size_t backlog_pos;
     uint64_t backlog_charged;
@@ -40,6 +40,21 @@ struct mqtt_direct {
     uint32_t origin_node;  // It has routed that message.
     bool knows_queues, are_queues_sorted;
 };
+
+// A client as the receiver of direct messages.
+struct mqtt_receiver {
+    struct list link;              // In mqtt_direct.receivers, while it has yet to get the large message.
+    uint64_t last_message;         // The number of the last one that has reached it.
+    uint32_t subscriptions_count;  // Of its direct ones.
+};
+
+void mqtt_receiver_init(struct mqtt_client *c);
+void mqtt_receiver_end(struct mqtt_client *c);  // No further direct message reaches the client.
+
+static inline bool mqtt_receiver_is_subscribed(const struct mqtt_receiver *r)
+{
+    return r->subscriptions_count > 0;
+}
 
 void mqtt_direct_add(struct mqtt_subscription *sub);
 void mqtt_direct_remove(struct mqtt_subscription *sub);  // Harmless if it is not direct.

@@ -63,12 +63,8 @@ void mqtt_release(struct mqtt_client *c)
 {
     mqtt_refusals_end(c);
     mqtt_sources_end(c, false);
-    mqtt_subscriptions_each(sub, &c->subscriptions)
-    {
-        mqtt_direct_remove(sub);
-    }
+    mqtt_receiver_end(c);
     mqtt_flights_forget_retained(c);
-    list_remove(&c->fanout_link);
     mqtt_move(c, MQTT_DRAINING);
 }
 

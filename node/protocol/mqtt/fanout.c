@@ -28,7 +28,8 @@ void mqtt_fanout_begin(struct mqtt_service *s, struct span exchange, const struc
     if (budget_is_spent(s->shared->budget, BUDGET_OUTPUT)) {
         list_each(item, &d->receivers)
         {
-            if (!connection_has_memory_for(&list_entry(item, struct mqtt_client, fanout_link)->conn, bytes)) {
+            if (!connection_has_memory_for(&list_entry(item, struct mqtt_client, receiver.link)->conn,
+                                           bytes)) {
                 list_remove(item);
                 s->counters[MQTT_COUNT_DROPPED]++;
             }
@@ -54,7 +55,7 @@ void mqtt_fanout_continue(struct mqtt_service *s)
     struct mqtt_direct *d = &s->direct;
     struct mqtt_fanout *f = d->fanout;
     for (struct list *item; (item = list_pop(&d->receivers));) {
-        struct mqtt_client *c = list_entry(item, struct mqtt_client, fanout_link);
+        struct mqtt_client *c = list_entry(item, struct mqtt_client, receiver.link);
         d->steps += mqtt_deliver_direct(c, f->exchange, &f->message) + f->bytes / MQTT_STEP_BYTES;
         if (d->steps >= MQTT_STEPS_PER_TURN && !list_is_empty(&d->receivers)) {
             return;

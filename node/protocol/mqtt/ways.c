@@ -118,7 +118,7 @@ static unsigned overlapping_ways(const struct mqtt_client *c, struct span filter
 {
     among &= (mqtt_sources_own(&c->sources, 0) ? MQTT_WAY(MQTT_BY_QUEUE_0) : 0) |
              (mqtt_sources_own(&c->sources, 1) ? MQTT_WAY(MQTT_BY_QUEUE_1) : 0) |
-             (c->direct_count > 0 ? MQTT_WAY(MQTT_DIRECTLY) : 0);
+             (mqtt_receiver_is_subscribed(&c->receiver) ? MQTT_WAY(MQTT_DIRECTLY) : 0);
     unsigned found = 0;
     uint32_t compared = 0;
     mqtt_subscriptions_each(sub, &c->subscriptions)
