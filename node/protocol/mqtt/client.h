@@ -7,11 +7,14 @@
 #include "node/base/minmax.h"
 #include "node/broker/vhosts.h"
 #include "node/connection/connection.h"
+#include "node/protocol/mqtt/connection.h"
 #include "node/protocol/mqtt/deliver.h"
 #include "node/protocol/mqtt/direct.h"
+#include "node/protocol/mqtt/end.h"
 #include "node/protocol/mqtt/fence.h"
 #include "node/protocol/mqtt/flights.h"
 #include "node/protocol/mqtt/handover.h"
+#include "node/protocol/mqtt/held.h"
 #include "node/protocol/mqtt/publish.h"
 #include "node/protocol/mqtt/refusal.h"
 #include "node/protocol/mqtt/service.h"
@@ -54,18 +57,6 @@ struct mqtt_client {
     // state.c
     enum mqtt_state state;
 
-    // connection.c and end.c
-    uint64_t kept_charged;  // For its id, its will and its topic aliases.
-    uint64_t packets_out;
-    uint32_t turn_publishes;
-    uint8_t close_reason;
-    uint64_t closed_at_ns;
-
-    // held.c
-    uint64_t looked_bytes;   // Of conn.received_bytes, those that have been searched for these two.
-    uint32_t pings_ahead;    // So many of the next PINGREQ packets have been answered.
-    bool has_goodbye_ahead;  // The waiting input has a DISCONNECT that withdraws the will.
-
     // connect.c
     struct mqtt_request *request;  // The CONNECT, SUBSCRIBE or UNSUBSCRIBE that is being handled.
     char *id;                      // The client id.
@@ -102,6 +93,9 @@ struct mqtt_client {
     struct mqtt_delivering delivering;        // deliver.c
     struct mqtt_subscriptions subscriptions;  // subscriptions.c
     struct mqtt_receiver receiver;            // direct.c, fanout.c
+    struct mqtt_counts counts;                // connection.c
+    struct mqtt_held held;                    // held.c
+    struct mqtt_ending ending;                // end.c
 };
 
 struct mqtt_request {
@@ -186,25 +180,6 @@ static inline void mqtt_schedule(struct mqtt_client *c)
     connection_wake(&c->conn);
 }
 
-// ---- connection.c ----
-
-extern const struct protocol mqtt_wire;
-// A packet has been appended to the output.
-void mqtt_replied(struct mqtt_client *c);
-void mqtt_delivered(struct mqtt_client *c);
-// Charges memory that it keeps until it ends. Returns false if it now keeps more than it may.
-MUST_USE bool mqtt_keep(struct mqtt_client *c, uint64_t bytes);
-void mqtt_request_free(struct mqtt_client *c);
-
-// ---- end.c ----
-
-// Ends the connection, with a CONNACK or a DISCONNECT unless the reason is MQTT_SUCCESS. It frees nothing.
-void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why);
-// Moves a client on from MQTT_CLOSED. What it has not acknowledged goes back to its queues.
-void mqtt_release(struct mqtt_client *c);
-// Takes a closed client as far as it can go now. Once its socket is gone, this may free it.
-void mqtt_end_turn(struct mqtt_client *c);
-
 // ---- lease.c ----
 
 // Whether the worker would know by now of a later connection, or has no majority to ask. If not, the client
@@ -262,9 +237,3 @@ void mqtt_adopt_bindings(struct mqtt_client *c, struct buf *subscriptions);
 
 // Consumes from the queues of the subscriptions that a session has inherited, and then runs mqtt_accept.
 void mqtt_subscriptions_resume(struct mqtt_client *c);
-
-// held.c. These are for struct connection_ops.
-void mqtt_look_ahead(struct connection *conn, struct span input);
-void mqtt_put_probe(struct connection *conn);
-bool mqtt_has_will_due(const struct connection *conn);
-void mqtt_release_early(struct connection *conn);

@@ -16,26 +16,36 @@ static struct mqtt_client *client_of(const struct connection *conn)
     return container_of(conn, struct mqtt_client, conn);
 }
 
+void mqtt_charge_kept(struct mqtt_client *c, uint64_t bytes)
+{
+    budget_set(c->service->shared->budget, BUDGET_MQTT, &c->counts.kept_bytes, c->counts.kept_bytes + bytes);
+}
+
 // What is above the target stays free for subscriptions.
 bool mqtt_keep(struct mqtt_client *c, uint64_t bytes)
 {
-    struct budget *b = c->service->shared->budget;
-    budget_set(b, BUDGET_MQTT, &c->kept_charged, c->kept_charged + bytes);
-    return c->kept_charged <= KEPT_BYTES_FREE ||
+    const struct budget *b = c->service->shared->budget;
+    mqtt_charge_kept(c, bytes);
+    return c->counts.kept_bytes <= KEPT_BYTES_FREE ||
            b->accounts[BUDGET_MQTT].used <= b->accounts[BUDGET_MQTT].target;
+}
+
+void mqtt_counts_deinit(struct mqtt_client *c)
+{
+    budget_release(c->service->shared->budget, BUDGET_MQTT, c->counts.kept_bytes);
 }
 
 // ---- output ----
 
 void mqtt_replied(struct mqtt_client *c)
 {
-    c->packets_out++;
+    c->counts.packets_out++;
     connection_send(&c->conn);
 }
 
 void mqtt_delivered(struct mqtt_client *c)
 {
-    c->packets_out++;
+    c->counts.packets_out++;
     connection_send_delivery(&c->conn);
 }
 
@@ -110,7 +120,7 @@ static size_t frame_size(struct connection *conn, struct span input)
 static bool handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, struct span frame)
 {
     const struct mqtt_service *s = c->service;
-    if (c->turn_publishes++ >= mqtt_pacing_limit(s, c->nonce)) {
+    if (c->counts.turn_publishes++ >= mqtt_pacing_limit(s, c->nonce)) {
         mqtt_schedule(c);
         return false;
     }
@@ -150,11 +160,8 @@ static bool on_frame(struct connection *conn, struct span bytes)
         }
     } else if (p.type == MQTT_DISCONNECT) {
         mqtt_disconnect(c, &p);
-    } else if (p.type == MQTT_PINGREQ && c->pings_ahead > 0) {
-        c->pings_ahead--;
     } else if (p.type == MQTT_PINGREQ) {
-        mqtt_put_pingresp(&conn->out);
-        mqtt_replied(c);
+        mqtt_handle_ping(c);
     } else {
         mqtt_handle_ack(c, &p);
     }
@@ -165,7 +172,7 @@ static bool on_frame(struct connection *conn, struct span bytes)
 static void on_handled(struct connection *conn)
 {
     struct mqtt_client *c = client_of(conn);
-    c->turn_publishes = 0;
+    c->counts.turn_publishes = 0;
     if (c->state == MQTT_OPEN) {
         mqtt_acks_send(c);
         mqtt_refusals_turn(c);

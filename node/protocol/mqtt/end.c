@@ -46,17 +46,24 @@ void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why)
     mqtt_publish_refund(c);
     const bool is_at_fault =
         reason != MQTT_SUCCESS && reason != MQTT_TAKEN_OVER && reason != MQTT_SHUTTING_DOWN;
-    if (!c->was_accepted || (c->has_goodbye_ahead && !is_at_fault)) {
+    if (!c->was_accepted || (mqtt_held_has_goodbye(&c->held) && !is_at_fault)) {
         mqtt_session_withdraw_will(c);
     }
-    c->close_reason = (uint8_t)reason;
-    c->closed_at_ns = mqtt_now_ns(c->service);
+    c->ending.reason = (uint8_t)reason;
+    c->ending.since_ns = mqtt_now_ns(c->service);
     c->service->ending_clients++;
     if (reason != MQTT_SUCCESS || c->conn.state != CONNECTION_FINISHING) {
         connection_close(&c->conn);
     }
     mqtt_move(c, MQTT_CLOSED);
     mqtt_schedule(c);
+}
+
+bool mqtt_has_broken_protocol(const void *connection)
+{
+    const uint8_t reason = container_of(connection, struct mqtt_client, conn)->ending.reason;
+    return reason == MQTT_MALFORMED || reason == MQTT_PROTOCOL_ERROR || reason == MQTT_BAD_TOPIC ||
+           reason == MQTT_BAD_ALIAS || reason == MQTT_TOO_LARGE || reason == MQTT_RECEIVE_MAX_EXCEEDED;
 }
 
 void mqtt_release(struct mqtt_client *c)
@@ -86,7 +93,7 @@ static bool is_drained(struct mqtt_client *c)
     const bool keeps_receipts = mqtt_session_outlasts_connection(c) &&
                                 mqtt_takeover_successor(&c->takeover) != MQTT_SUCCESSOR_HAS_BEGUN;
     const uint64_t limit_ms = keeps_receipts && mqtt_has_unconfirmed_receipt(c) ? DRAIN_QOS2_MS : DRAIN_MS;
-    const uint64_t until_ns = c->closed_at_ns + limit_ms * NS_PER_MS;
+    const uint64_t until_ns = c->ending.since_ns + limit_ms * NS_PER_MS;
     if (mqtt_now_ns(c->service) >= until_ns) {
         return true;
     }
@@ -109,7 +116,7 @@ static void client_free(struct mqtt_client *c)
     connection_deinit(&c->conn);
     session_deinit(&c->session);
     mqtt_steps_deinit(c);
-    budget_release(c->service->shared->budget, BUDGET_MQTT, c->kept_charged);
+    mqtt_counts_deinit(c);
     mqtt_session_deinit(c);
     free(c->id);
     free(c);

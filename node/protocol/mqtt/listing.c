@@ -20,7 +20,7 @@ static void describe(const struct session *session, struct session_details *out)
     out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];
     out->send_oct = session->bytes.totals[HISTORY_SENT];
     out->recv_cnt = c->conn.frames;
-    out->send_cnt = c->packets_out;
+    out->send_cnt = mqtt_counts_packets_out(&c->counts);
     out->send_pend = connection_output_waiting(&c->conn);
     if (c->id) {
         struct buf *properties = &c->service->properties;

@@ -460,7 +460,7 @@ static bool will_waits_for_alarm(struct mqtt_client *c)
         return false;
     }
     const bool has_alarm = session_service_alarms(s->sessions) != 0;
-    if (c->kept_charged < state->will.cap + sizeof(*c)) {
+    if (mqtt_counts_kept_bytes(&c->counts) < state->will.cap + sizeof(*c)) {
         if (!has_alarm && budget_is_tight(s->shared->budget, BUDGET_MQTT)) {  // The rest is for other vhosts.
             drop_will(c, "its vhost is over its quota, and there is no memory for it to wait in");
             return false;
@@ -469,7 +469,7 @@ static bool will_waits_for_alarm(struct mqtt_client *c)
             drop_will(c, "there is a resource alarm, and no memory for it to wait in");
             return false;
         }
-        budget_set(s->shared->budget, BUDGET_MQTT, &c->kept_charged, c->kept_charged + sizeof(*c));
+        mqtt_charge_kept(c, sizeof(*c));
     }
     mqtt_wait_in(c, has_alarm ? &s->wills.alarmed : &s->wills.over_quota);
     return true;

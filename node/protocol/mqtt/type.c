@@ -229,18 +229,11 @@ static const struct mgmt_subject *const verbs[] = {&mgmt_mqtt_ops, &mgmt_mqtt_se
 
 static const char *const version_labels[MQTT_VERSIONS + 1] = {"mqtt310", "mqtt311", "mqtt50", NULL};
 
-static bool has_broken_protocol(const void *connection)
-{
-    const uint8_t reason = container_of(connection, struct mqtt_client, conn)->close_reason;
-    return reason == MQTT_MALFORMED || reason == MQTT_PROTOCOL_ERROR || reason == MQTT_BAD_TOPIC ||
-           reason == MQTT_BAD_ALIAS || reason == MQTT_TOO_LARGE || reason == MQTT_RECEIVE_MAX_EXCEEDED;
-}
-
 static const char *const subprotocols[] = {"mqtt", "mqttv3.1", NULL};
 static const struct websocket_profile websocket = {.plugin = "rabbitmq_web_mqtt",
                                                    .subprotocols = subprotocols,
                                                    .needs_subprotocol = true,
-                                                   .has_broken_protocol = has_broken_protocol};
+                                                   .has_broken_protocol = mqtt_has_broken_protocol};
 
 static const struct plugin plugins[] = {
     {.name = "rabbitmq_mqtt", .description = "MQTT 3.1, 3.1.1 and 5.0"},
