@@ -61,10 +61,9 @@ struct mqtt_client {
     struct mqtt_request *request;  // The CONNECT, SUBSCRIBE or UNSUBSCRIBE that is being handled.
     char *id;                      // The client id.
     struct mqtt_key key;
-    uint64_t nonce;                 // Random and not 0. It names the connection in the cluster.
-    uint64_t publisher_number;      // As in struct mqtt_message.
-    uint8_t version;                // 0 before CONNECT.
-    enum metrics_protocol metrics;  // That of its version.
+    uint64_t nonce;             // Random and not 0. It names the connection in the cluster.
+    uint64_t publisher_number;  // As in struct mqtt_message.
+    uint8_t version;            // 0 before CONNECT.
     uint16_t keep_alive_s;
     uint32_t own_packet_bytes_max;  // The largest packet that the client may send.
     bool was_accepted;              // It has reached MQTT_OPEN.
@@ -140,6 +139,12 @@ static inline struct broker_caller mqtt_caller(const struct mqtt_client *c)
     struct broker_caller caller = session_caller(&c->session);
     caller.client_id = c->id;
     return caller;
+}
+
+// For a client whose CONNECT has been decoded.
+static inline enum metrics_protocol mqtt_metrics(const struct mqtt_client *c)
+{
+    return c->service->metrics[c->version - MQTT_31];
 }
 
 static inline bool mqtt_is_closed(const struct mqtt_client *c)

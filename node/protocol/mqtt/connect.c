@@ -148,7 +148,7 @@ void mqtt_login_done(struct session *session, enum login_result result)
     if (result == LOGIN_PENDING || mqtt_is_closed(c)) {
         return;
     }
-    metrics_client(c->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
+    metrics_client(mqtt_metrics(c), result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     if (result == LOGIN_OK) {
         mqtt_unblock(c);
     } else if (result == LOGIN_REFUSED_REMOTE) {
@@ -196,7 +196,6 @@ void mqtt_connect(struct mqtt_client *c)
     const struct mqtt_packet *p = &c->request->packet;
     struct mqtt_property method;
     c->session.protocol = mqtt_session_protocol(c->version, c->session.peer.is_websocket);
-    c->metrics = c->service->metrics[c->version - MQTT_31];
     if (!feature_is_enabled(FEATURE_MQTT, session_service_level(c->service->sessions))) {
         mqtt_close(c, MQTT_UNAVAILABLE, "MQTT needs every node of the cluster to run 0.3.0 or later");
     } else if (mqtt_properties_find(p->properties, MQTT_AUTH_METHOD, &method)) {

@@ -303,7 +303,7 @@ static struct publisher *publisher_of(struct mqtt_client *c)
                                           &(struct publisher_config){.vhost = c->session.vhost_name,
                                                                      .user = session_caller(&c->session),
                                                                      .session = &c->session,
-                                                                     .protocol = c->metrics,
+                                                                     .protocol = mqtt_metrics(c),
                                                                      .confirmed = on_confirmed,
                                                                      .refused = on_refused,
                                                                      .has_checked_keys = true,
@@ -364,7 +364,9 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
     }
     own->paid_bytes = 0;
     const bool is_wanted = result.routed > 0;
-    metrics_client(c->metrics, METRIC_UNROUTABLE_DROPPED, !is_wanted);
+    if (!is_wanted) {
+        metrics_client(mqtt_metrics(c), METRIC_UNROUTABLE_DROPPED, 1);
+    }
     acknowledge(c, p, result.number, is_wanted ? MQTT_SUCCESS : MQTT_NO_SUBSCRIBERS);
     return true;
 }

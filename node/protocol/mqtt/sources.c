@@ -183,7 +183,7 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     struct mqtt_source *source = mem_zalloc(sizeof(*source));
     const struct subscription_config config = {
         .callbacks = &callbacks,
-        .protocol = c->metrics,
+        .protocol = mqtt_metrics(c),
         .consume = {.prefetch = prefetch_of(c, shared != NULL, qos),
                     .tag = span_str("mqtt"),
                     .succession = shared ? 0 : mqtt_takeover_succession(&c->takeover)}};
