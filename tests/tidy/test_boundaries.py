@@ -16,6 +16,18 @@ SESSION = "protocols declare and consume through node/session"
 SYSTEM = "node/connection uses neither libuv nor the system"
 WALL = "the manual lists every use of the wall clock"
 CODES = "AMQP reply codes are named"
+OWNERS = "each member of an MQTT client stays with its owner"
+MQTT_CLIENT = """
+struct mqtt_client {
+    char *id;  // connect.c: unlike in other.c, it may be set there.
+    // The parts.
+    struct mqtt_window window;  // window.c, resize.c
+    bool is_new;
+};"""
+
+
+def mqtt(name, statement):
+    return f"node/protocol/mqtt/{name}", f"void f(struct mqtt_client *c) {{ {statement} }}"
 
 
 def includes(path, header, rule):
@@ -64,8 +76,17 @@ VIOLATIONS = [
      "is listed in docs/internals/time.md, but does not read the wall clock"),
     ("node/session/number.c", 'int f(void) { return session_refuse(e, 404, "no"); }', CODES,
      "has the reply code 404 as a number"),
+    ("node/protocol/mqtt/client.h", MQTT_CLIENT, OWNERS, "`bool is_new;` is not one member with its owner"),
+    (*mqtt("other.c", "c->id = 0;"), OWNERS, "`c->id =` belongs in connect.c"),
+    (*mqtt("field.c", "g(next(c)->window.size);"), OWNERS, "`->window.size` belongs in window.c"),
+    (*mqtt("verbs/pointer.c", "struct mqtt_window *w = &c->window;"), OWNERS,
+     "`struct mqtt_window` belongs in window.c"),
 ]
 ALLOWED = [
+    ("node/protocol/mqtt/window.h", "#pragma once\nstruct mqtt_window {\n    int size;\n};"),
+    mqtt("resize.c", "c->window.size = 1;"),
+    mqtt("connect.c", "c->id = 0;"),
+    mqtt("reader.c", "g(c->id == 0, mqtt_window_size(&c->window), c->conn.window);"),
     ("docs/internals/time.md",
      "## Uses of the wall clock\n`consensus/wal/wal_thread.c`, `node/session/former.c`"),
     ("node/base/reply_code.h", "#define REPLY_LIST(X) X(NOT_FOUND, 404, false)"),
@@ -102,7 +123,8 @@ def findings(tmp_path_factory):
     return found
 
 
-@pytest.mark.parametrize("rule", [TYPES, ENGINES, CODECS, PROTOCOLS, USERS, COPIES, SYSTEM, WALL, CODES])
+@pytest.mark.parametrize("rule", [TYPES, ENGINES, CODECS, PROTOCOLS, USERS, COPIES, SYSTEM, WALL, CODES,
+                                  OWNERS])
 def test_a_rule_reports_exactly_its_violations(findings, rule):
     expected = {f"{path}: {finding}" for path, _, broken, finding in VIOLATIONS if broken == rule}
     assert findings.get(rule) == expected

@@ -49,52 +49,49 @@ enum mqtt_state {
     MQTT_STATES
 };
 
+// The comment of each member begins with the files that own it. `make tidy` holds all others to that.
 struct mqtt_client {
-    struct connection conn;
-    struct session session;
-    struct mqtt_service *service;
+    struct connection conn;  // connection.c
+    struct session session;  // connection.c
 
-    // state.c
-    enum mqtt_state state;
+    // Any file may read these, and only the owner sets them.
+    struct mqtt_service *service;   // connection.c
+    struct mqtt_request *request;   // connection.c: the CONNECT, SUBSCRIBE or UNSUBSCRIBE being handled.
+    enum mqtt_state state;          // state.c
+    bool was_accepted;              // state.c: it has reached MQTT_OPEN.
+    bool is_lasting;                // takeover.c: its record holds the whole session, which may outlast it.
+    uint8_t version;                // connection.c: 0 before CONNECT.
+    uint16_t keep_alive_s;          // connect.c
+    uint32_t own_packet_bytes_max;  // connect.c: the largest packet that the client may send.
+    char *id;                       // connect.c: the client id.
+    struct mqtt_key key;            // connect.c: that of its vhost and id.
+    uint64_t nonce;                 // connect.c: random and not 0. It names the connection in the cluster.
+    uint64_t publisher_number;      // connect.c: as in struct mqtt_message.
+    struct mqtt_outbox *outbox;     // outbox.c: mostly NULL.
+    struct mqtt_marks *marks;       // overtaken.c: mostly NULL.
 
-    // connect.c
-    struct mqtt_request *request;  // The CONNECT, SUBSCRIBE or UNSUBSCRIBE that is being handled.
-    char *id;                      // The client id.
-    struct mqtt_key key;
-    uint64_t nonce;             // Random and not 0. It names the connection in the cluster.
-    uint64_t publisher_number;  // As in struct mqtt_message.
-    uint8_t version;            // 0 before CONNECT.
-    uint16_t keep_alive_s;
-    uint32_t own_packet_bytes_max;  // The largest packet that the client may send.
-    bool was_accepted;              // It has reached MQTT_OPEN.
-
-    // session_state.c
-    bool is_lasting;  // Its record holds the whole session, which may outlast the connection.
-
-    // subscribe.c
-    struct mqtt_outbox *outbox;  // See outbox.h. It is mostly NULL.
-
-    // deliver.c and flights.c
-    struct mqtt_marks *marks;  // See overtaken.c. It is mostly NULL.
-
-    // The parts.
-    struct mqtt_steps steps;                  // steps.c
-    struct mqtt_publishing publishing;        // publish.c
-    struct mqtt_session_state session_state;  // session_state.c
+    // The parts. Only the owner names a part's fields. Other files call the functions of its header.
+    // Its connection:
+    struct mqtt_steps steps;    // steps.c
+    struct mqtt_counts counts;  // connection.c
+    struct mqtt_held held;      // held.c
+    struct mqtt_ending ending;  // end.c
+    // Its session:
     struct mqtt_takeover takeover;            // takeover.c
-    struct mqtt_window window;                // window.c
-    struct mqtt_flights flights;              // flights.c
-    struct mqtt_handovers handovers;          // handover.c
-    struct mqtt_refusals refusals;            // refusal.c
-    struct mqtt_fences fences;                // fence.c
-    struct mqtt_ways ways;                    // ways.c, old_copies.c
-    struct mqtt_sources sources;              // sources.c
-    struct mqtt_delivering delivering;        // deliver.c
+    struct mqtt_session_state session_state;  // session_state.c
     struct mqtt_subscriptions subscriptions;  // subscriptions.c
-    struct mqtt_receiver receiver;            // direct.c, fanout.c
-    struct mqtt_counts counts;                // connection.c
-    struct mqtt_held held;                    // held.c
-    struct mqtt_ending ending;                // end.c
+    struct mqtt_ways ways;                    // ways.c, old_copies.c
+    // Messages from the client:
+    struct mqtt_publishing publishing;  // publish.c
+    // Messages for the client, in the order in which they pass:
+    struct mqtt_receiver receiver;      // direct.c, fanout.c
+    struct mqtt_sources sources;        // sources.c
+    struct mqtt_fences fences;          // fence.c
+    struct mqtt_delivering delivering;  // deliver.c
+    struct mqtt_handovers handovers;    // handover.c
+    struct mqtt_flights flights;        // flights.c
+    struct mqtt_window window;          // window.c
+    struct mqtt_refusals refusals;      // refusal.c
 };
 
 struct mqtt_request {
