@@ -141,7 +141,12 @@ void op_ok_found(struct op *op, struct meta_path found)
     const struct broker_config *c = &op->broker->config;
     struct op_full *f = container_of(op, struct op_full, op);
     set_ok(op);
-    if (!metastore_await_entry_visible(c->metastore, c->worker, &found, on_visible, f)) {
+    if (metastore_await_entry_visible(c->metastore, c->worker, &found, on_visible, f)) {
+        return;
+    }
+    if (op->may_end_at_once) {
+        finish(f);
+    } else {
         c->post(c->ctx, c->worker, finish, f);
     }
 }

@@ -11,6 +11,7 @@ struct op {
     struct broker_result result;
     bool has_fenced;      // What is here, or not, has been proven (decision 43).
     bool awaits_visible;  // A client is told of its success, so that waits for metastore_await_visible.
+    bool may_end_at_once;  // Its caller has returned, so op_ok_found need not wait for the next turn.
     void (*again)(struct op *op);             // After the fence.
     void (*committed)(struct op *op, const struct meta_result *r);
     // The nodes of the queue being made, its leader first. They are counted until the outcome is known.

@@ -324,6 +324,8 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info);
 static void ask_for_counts(struct op *op, const struct queue *q, uint32_t timeout_ms)
 {
     op->count_timeout_ms = timeout_ms;
+    // Many clients declare before each publish. A driver's callback must not run the client's code.
+    op->may_end_at_once = !queue_type_traits(q->pub.type)->has_driver;
     queue_info_renew(op->broker->config.queues, q->pub.target, timeout_ms, counted, op);
 }
 
@@ -336,6 +338,7 @@ static bool awaits_counts(const struct op *op, const struct queue *q)
 static void counted(void *ctx, enum rc rc, const struct queue_info *info)
 {
     struct op *op = ctx;
+    op->may_end_at_once &= rc == RC_OK;
     if (rc == RC_NOT_FOUND && ++op->declared < OP_DECLARE_MAX) {
         op_fence(op);  // It has been deleted, and this projection may not know that yet.
         return;
