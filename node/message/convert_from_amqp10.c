@@ -100,6 +100,9 @@ static void take_stream_property(struct conversion *c, struct span key, const st
 static void take_map(struct conversion *c, const struct amqp10_value *map,
                      void (*take)(struct conversion *c, struct span key, const struct amqp10_value *v))
 {
+    if (map->count == 0) {
+        return;
+    }
     struct amqp10_items items = amqp10_items_of(map);
     struct amqp10_value key, value;
     while (amqp10_next(&items, &key) && amqp10_next(&items, &value)) {

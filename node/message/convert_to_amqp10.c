@@ -20,6 +20,13 @@ static struct amqp10_value optional(const struct content_properties *p, uint16_t
 static void put_header(struct buf *to, const struct content_properties *p)
 {
     const bool is_persistent = (p->flags & PROPERTY_DELIVERY_MODE) && p->delivery_mode == PERSISTENT;
+    if (!(p->flags & PROPERTY_PRIORITY) && p->expiration.len == 0) {
+        // These are the bytes that the fields below then make: a list of durable, null, null, true and 0.
+        const uint8_t usual[] = {0x00, 0x53, AMQP10_HEADER, 0xc0, 6, 5, is_persistent ? 0x41 : 0x42,
+                                 0x40, 0x40, 0x41,          0x43};
+        buf_bytes(to, usual, sizeof(usual));
+        return;
+    }
     const struct amqp10_value fields[AMQP10_HEADER_FIELDS] = {
         [AMQP10_DURABLE] = amqp10_number(AMQP10_BOOL, is_persistent),
         [AMQP10_PRIORITY] = optional(p, PROPERTY_PRIORITY, amqp10_number(AMQP10_UBYTE, p->priority)),

@@ -20,6 +20,7 @@ enum {
     FORMAT_VARIABLE = 0xa0,  // From here on a value has a size field,
     FORMAT_COMPOUND = 0xc0,  // and from here on also a count.
     FORMAT_WIDE = 0x10,      // With this bit the size and count have four bytes, not one.
+    FORMAT_WIDTH_BITS = 0xf0,
 
     WIDE_HEAD_BYTES = 9,  // Format code, size and count.
     NARROW_HEAD_BYTES = 3,
@@ -120,22 +121,38 @@ __attribute__((noinline)) static uint8_t skip_descriptors(struct reader *r)
     return format;
 }
 
-bool amqp10_read(struct reader *r, struct amqp10_value *out)
+__attribute__((noinline)) static bool read_described(struct reader *r, struct amqp10_value *out)
 {
-    const uint8_t format = reader_u8(r);
-    if (format != FORMAT_DESCRIBED) {
-        return read_content(r, format, out);
-    }
     const bool is_read = read_content(r, skip_descriptors(r), out);
     out->type = AMQP10_OTHER;
     return is_read;
+}
+
+// Most values have no content or a short text, and these need only a fraction of read_content.
+bool amqp10_read(struct reader *r, struct amqp10_value *out)
+{
+    const uint8_t format = reader_u8(r);
+    if (format >= FORMAT_NULL && format <= FORMAT_EMPTY_LIST) {
+        *out = (struct amqp10_value){.type = TYPES[format], .number = format == FORMAT_TRUE};
+        return true;
+    }
+    if ((format & FORMAT_WIDTH_BITS) == FORMAT_VARIABLE && TYPES[format] != AMQP10_NULL) {
+        *out = amqp10_bytes(TYPES[format], reader_str8(r));
+        return !r->is_bad;
+    }
+    return format == FORMAT_DESCRIBED ? read_described(r, out) : read_content(r, format, out);
 }
 
 bool amqp10_read_descriptor(struct reader *r, struct amqp10_value *out)
 {
     const bool is_described = reader_u8(r) == FORMAT_DESCRIBED;
     r->is_bad |= !is_described;
-    return read_content(r, reader_u8(r), out);
+    const uint8_t format = reader_u8(r);
+    if (format == FORMAT_SMALL_ULONG) {
+        *out = amqp10_number(AMQP10_ULONG, reader_u8(r));
+        return !r->is_bad;
+    }
+    return read_content(r, format, out);
 }
 
 struct amqp10_items amqp10_items_of(const struct amqp10_value *compound)

@@ -150,6 +150,23 @@ START_TEST(a_dead_lettered_message_keeps_its_deaths)
 }
 END_TEST
 
+START_TEST(the_usual_header_is_what_its_fields_encode_to)
+{
+    const struct convert_message m = {.header =
+                                          _i ? BYTES("\x10\0\2") : BYTES("\x10\0\1")};  // The delivery mode.
+    const struct amqp10_value fields[AMQP10_HEADER_FIELDS] = {
+        [AMQP10_DURABLE] = amqp10_number(AMQP10_BOOL, _i),
+        [AMQP10_FIRST_ACQUIRER] = amqp10_number(AMQP10_BOOL, true),
+        [AMQP10_DELIVERY_COUNT] = amqp10_number(AMQP10_UINT, 0),
+    };
+    struct span filter;
+    convert_to_amqp10(&m, &stored, &filter);
+    amqp10_fields_put(&raw, AMQP10_HEADER, fields, AMQP10_HEADER_FIELDS);
+    ck_assert_uint_gt(stored.len, raw.len);
+    ck_assert_mem_eq(stored.ptr, raw.ptr, raw.len);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("message_convert");
@@ -161,5 +178,6 @@ int main(void)
     tcase_add_test(t, a_decimal_becomes_a_double_and_a_false_uuid_stays_text);
     tcase_add_test(t, the_type_amqp_1_0_with_another_body_is_stored_as_data);
     tcase_add_test(t, a_dead_lettered_message_keeps_its_deaths);
+    tcase_add_loop_test(t, the_usual_header_is_what_its_fields_encode_to, 0, 2);
     return suite_run("message_convert", t);
 }
