@@ -79,7 +79,8 @@ UNIT_BIN := $(UNIT_SRC:%.c=$(B)/%)
 .DEFAULT_GOAL := all
 .PHONY: all programs unit-programs test-programs sanitized deps cluster cluster-stop cluster-reset test unit sim sim-faults asan tsan fuzz bench clean format tidy
 
-all: deps
+# Programs that the same command names are built first, or both makes would write their files at once.
+all: deps $(filter %programs $(B)/%,$(MAKECMDGOALS))
 	@$(MAKE) --no-print-directory $(PARALLEL) B=$(B) SAN=$(SAN) programs
 
 .PHONY: help

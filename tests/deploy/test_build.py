@@ -108,6 +108,12 @@ def test_a_first_build_shows_its_progress_while_it_compiles(tmp_path):
     assert "file 20 of " in lines[shown[1]] and any(" -c " in line for line in lines[shown[1]:])
 
 
+def test_programs_that_are_named_beside_a_package_are_built_before_its_own_make_starts():
+    plan = run("make", "--dry-run", "--what-if=node/server/main.c", f"B={os.path.relpath(build, top)}",
+               "MAKE=: second make", "deb", "programs")
+    assert plan.index("node/server/main.c") < plan.index(": second make")
+
+
 def compiler_flags(*settings):
     command = ["make", "-s", *settings, "--eval=flags: ; @echo $(CFLAGS_ALL)", "flags"]
     return subprocess.check_output(command, cwd=top, env={"PATH": os.environ["PATH"]}, text=True).split()
