@@ -16,9 +16,9 @@ manual_page = awk -v name=$(2) -v section=$(3) -v summary='$(4)' -v version=$(VE
 	-f deploy/man/markdown-to-man.awk $(1) >"$(TO)/share/man/man$(3)/$(2).$(3)"
 
 # /etc/warren is created for a system-wide installation only, and a file that is there is never replaced.
-install: all
-	install -Dt "$(TO)/bin" $(B)/warren $(B)/warrenctl $(B)/warren-perf $(B)/warren-migrate $(B)/warren-import \
-	  $(B)/warren-admin
+install: all $(if $(filter 1,$(PGO)),pgo)
+	install -Dt "$(TO)/bin" $(if $(filter 1,$(PGO)),$(PGO_B),$(B))/warren $(B)/warrenctl $(B)/warren-perf \
+	  $(B)/warren-migrate $(B)/warren-import $(B)/warren-admin
 	install -d "$(TO)/lib/warren/bin" "$(TO)/share/man/man5" "$(TO)/share/man/man8" "$(DESTDIR)$(UNIT_DIR)" \
 	  "$(TO)/share/bash-completion/completions" "$(TO)/share/zsh/site-functions" \
 	  "$(TO)/share/fish/vendor_completions.d"
@@ -55,15 +55,24 @@ uninstall:
 # stage FOLDER, TOOLS: gets a package's tools, and begins the command that installs its files.
 stage = command -v dpkg-query >/dev/null || { echo "make $@ needs Debian or Ubuntu" >&2; exit 1; }; \
 	$(DEPENDENCIES) install $(2) && rm -rf $(B)/$@ && \
-	MAKEFLAGS= $(MAKE) -s --no-print-directory -o all install B=$(B) RUN=$(call quote,$(RUN)) DESTDIR=$(B)/$(1)
+	MAKEFLAGS= $(MAKE) -s --no-print-directory -o all -o pgo install B=$(B) RUN=$(call quote,$(RUN)) DESTDIR=$(B)/$(1) \
+	PGO=$$([ "$(PGO)" != 0 ] && [ -e $(PGO_B)/warren ] && echo 1)
 
-deb: all
+# The packages get the profile-guided server. Where that cannot be built they get the plain one, unless PGO is 1.
+.PHONY: packaged-server
+packaged-server: all $(if $(filter 1,$(PGO)),pgo)
+ifeq ($(PGO),)
+	@$(MAKE) --no-print-directory -o all pgo || { rm -f $(PGO_B)/warren; \
+	  echo "Warning: the packages get the plain server, which is slower. PGO=0 skips this attempt." >&2; }
+endif
+
+deb: packaged-server
 	@$(call stage,deb/debian/warren,deb) PREFIX=/usr UNIT_DIR=/lib/systemd/system
 	@STRIP=$(STRIP) deploy/debian/build-package $(B) $(VERSION)
-portable: all
+portable: packaged-server
 	@$(call stage,portable,portable) PREFIX=/usr/local UNIT_DIR=/usr/local/lib/systemd/system
 	@STRIP=$(STRIP) deploy/portable/build-archive $(B) $(VERSION)
-rpm: all
+rpm: packaged-server
 	@$(call stage,rpm,portable rpm) PREFIX=/usr UNIT_DIR=/usr/lib/systemd/system
 	@STRIP=$(STRIP) deploy/rpm/build-package $(B) $(VERSION)
 
@@ -80,7 +89,7 @@ IMAGE_FLAGS ?=
 dist:
 	@deploy/make-dist check $(ENGINE)
 	@$(DEPENDENCIES) install deb portable rpm docs
-	@$(MAKE) --no-print-directory deb portable rpm docs
+	@$(MAKE) --no-print-directory PGO=$(or $(PGO),1) deb portable rpm docs
 	@deploy/make-dist write $(CONTAINER_ENGINE) $(B) $(VERSION) $(IMAGE) $(IMAGE_FLAGS)
 
 # Rewrites the generated end of docs/reference/configuration.md.

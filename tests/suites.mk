@@ -95,6 +95,15 @@ test-systems: test-deps
 test-packages: test-deps
 	@$(SUBMAKE) programs
 	@$(PYTEST) -s tests/release/packages_on_systems.py
+# The short process tests on the server that the packages get.
+.PHONY: test-pgo
+TEST_CLIENTS := $(addprefix $(B)/warren-,load ledger fleet mqtt-script)
+test-pgo: BUILD_PATH = $(call quote,$(abspath $(PGO_B)))
+test-pgo: short-test-deps
+	@$(SUBMAKE) previous-release $(TEST_CLIENTS) pgo
+	@ln -sfrt $(PGO_B) $(TEST_CLIENTS)
+	@$(PYTEST) -n $(TEST_JOBS) --short \
+	  $(or $(FILES),$(addprefix --ignore=tests/,unit sim fuzz tidy release deploy manual samples))
 soak-protocols: test-deps
 	@$(SUBMAKE) programs
 	@$(PYTEST) -s tests/release/soak_protocols.py

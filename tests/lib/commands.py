@@ -15,8 +15,8 @@ def run(*command, env=None, cwd=top, **more):
 
 
 def make_built(*args, **more):
-    """Runs make on the programs under test, without rebuilding them."""
-    return run("make", "-s", "-o", "all", f"B={os.path.relpath(build, top)}", *args, **more)
+    """Runs make on the programs under test, without rebuilding them. Packages get the plain server."""
+    return run("make", "-s", "-o", "all", f"B={os.path.relpath(build, top)}", "PGO=0", *args, **more)
 
 
 def debian_mirror():

@@ -24,7 +24,7 @@ DEBIAN_CA_FILE, RHEL_CA_FILE = "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/t
 
 
 def made(target, pattern):
-    make_built(target)
+    make_built(target, "PGO=1")
     [path] = Path(build).glob(pattern.replace("VERSION", make_variable("VERSION")))
     return path
 
