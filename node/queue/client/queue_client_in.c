@@ -532,7 +532,6 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
 void queue_client_pass_on(struct queue_session *s, struct queue_client_consumer *c, const struct queue_message *m)
 {
     const uint32_t consumer = c->id;
-    const uint64_t now = queue_service_now(s->service);
     c->resumed_at = 0;
     s->inbox.served = ++s->service->metrics.delivered;
     s->service->metrics.redelivered += m->acquired_count > 0;
@@ -541,10 +540,10 @@ void queue_client_pass_on(struct queue_session *s, struct queue_client_consumer 
         return;
     }
     if (!queue_numbers_has_unsettled(&c->numbers)) {
-        c->progress.moved_ns = now;
+        c->progress.moved_ns = queue_service_now(s->service);
     }
     if (m->acquired_count >= PROGRESS_LOOP_RETURNS) {
-        c->progress.looped_ns = now;
+        c->progress.looped_ns = queue_service_now(s->service);
         c->progress.loop_returns = m->acquired_count;
     }
     const struct queue_message shown = renumber(c, m);

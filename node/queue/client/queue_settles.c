@@ -9,9 +9,9 @@ static struct queue_client_consumer *find_consumer(const struct queue_session *s
     return s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
 }
 
-static void release_prefetch(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last)
+static void release_prefetch(struct queue_session *s, struct queue_client_consumer *c, uint64_t first,
+                             uint64_t last)
 {
-    struct queue_client_consumer *c = find_consumer(s, consumer);
     if (!c || c->held == 0) {
         return;
     }
@@ -23,15 +23,26 @@ static void release_prefetch(struct queue_session *s, uint32_t consumer, uint64_
     }
 }
 
-static void add_settle(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
-                       enum queue_settle how)
+static void append_range(struct queue_session *s, struct queue_settle_wire range)
+{
+    if (s->settles_count == s->settles_cap) {
+        s->settles_cap = s->settles_cap ? s->settles_cap * 2 : 8;
+        s->settles = mem_realloc(s->settles, s->settles_cap * sizeof(*s->settles));
+    }
+    s->settles[s->settles_count++] = range;
+    queue_session_mark(s);
+}
+
+// `running` is the consumer, or NULL if it has been cancelled.
+static inline void add_settle(struct queue_session *s, struct queue_client_consumer *running,
+                              uint32_t consumer, uint64_t first, uint64_t last, enum queue_settle how)
 {
     assert(first <= last);
     if (s->state == SESSION_ENDED) {
         return;
     }
     s->service->metrics.settled++;
-    release_prefetch(s, consumer, first, last);
+    release_prefetch(s, running, first, last);
     if (how > QUEUE_DISCARD && !feature_is_enabled(FEATURE_SETTLE_REASONS, queue_service_level(s->service))) {
         how =
             how == QUEUE_UNSEEN ? QUEUE_RELEASE : QUEUE_DISCARD;  // The nearest that an older replica knows.
@@ -48,13 +59,8 @@ static void add_settle(struct queue_session *s, uint32_t consumer, uint64_t firs
             break;  // Order among one consumer's settles is kept.
         }
     }
-    if (s->settles_count == s->settles_cap) {
-        s->settles_cap = s->settles_cap ? s->settles_cap * 2 : 8;
-        s->settles = mem_realloc(s->settles, s->settles_cap * sizeof(*s->settles));
-    }
-    s->settles[s->settles_count++] =
-        (struct queue_settle_wire){.first = first, .last = last, .consumer = consumer, .how = (uint32_t)how};
-    queue_session_mark(s);
+    append_range(s, (struct queue_settle_wire){
+                        .first = first, .last = last, .consumer = consumer, .how = (uint32_t)how});
 }
 
 // As add_settle, with the numbers that the consumer has seen.
@@ -69,9 +75,9 @@ static void translate_settle(struct queue_session *s, uint32_t consumer, uint64_
     uint64_t log_first, log_last;
     while (first <= last && queue_numbers_settle(&c->numbers, &first, last, &log_first, &log_last)) {
         if (how == QUEUE_ABANDON) {
-            add_settle(s, consumer, 0, c->last, QUEUE_RETURN);
+            add_settle(s, running, consumer, 0, c->last, QUEUE_RETURN);
         } else {
-            add_settle(s, consumer, log_first, log_last, how);
+            add_settle(s, running, consumer, log_first, log_last, how);
         }
         if (!c->is_no_ack && (how == QUEUE_ACK || how == QUEUE_DISCARD || how == QUEUE_REJECT)) {
             s->has_final_settles = true;
@@ -101,7 +107,7 @@ void queue_settles_add_logged(struct queue_session *s, uint32_t consumer, uint64
     if (s->modification.len > 0) {
         queue_settles_push(s);
     }
-    add_settle(s, consumer, first, last, how);
+    add_settle(s, find_consumer(s, consumer), consumer, first, last, how);
 }
 
 // Settles with the same modification share a command.

@@ -214,7 +214,7 @@ static void cold_start_next(struct queue_server_consumer *c)
 {
     const struct queue_replica *r = c->server->replica;
     const uint64_t share = cold_share(r->service);
-    if (!c->cold || c->cold_next || share < QUEUE_COLD_BYTES || budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS)) {
+    if (c->cold_next || share < QUEUE_COLD_BYTES || budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS)) {
         return;
     }
     struct queue_cold *cold = plan(c, c->cold->last, share, true);
@@ -454,7 +454,9 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         send(c, &m, &item);
         queue_turn_sent(c, max_u64(bytes, payload.len));
     }
-    buf_deinit(&annotated);
+    if (annotated.ptr) {
+        buf_deinit(&annotated);
+    }
     if (!v->local) {
         close_item(v->lane, &item);
     }
@@ -474,6 +476,8 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     if (c->cold && c->cold->is_done && (is_drained || budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS))) {
         queue_deliver_forget(c);
     }
-    cold_start_next(c);
+    if (c->cold) {
+        cold_start_next(c);
+    }
     queue_timeout_sent(c);
 }

@@ -23,7 +23,7 @@
 enum { PREFETCH_AHEAD = 4 };  // Entries.
 
 // By queue_replica.is_plain_classic. A new machine starts as the first, whatever its type.
-static const struct queue_fsm plain_states[] = {
+const struct queue_fsm queue_plain_states[] = {
     {.settings = QUEUE_SETTINGS_DEFAULT},
     {.settings = {.max_length = -1, .max_length_bytes = -1, .delivery_limit = -1, .is_classic = true}},
 };
@@ -53,11 +53,6 @@ static int64_t plain_stamp(const struct queue_replica *r)
     return r->is_plain_used ? r->used->stamp_ms : r->plain_stamp_ms;
 }
 
-const struct queue_fsm *queue_replica_state(const struct queue_replica *r)
-{
-    return r->fsm ? r->fsm : &plain_states[r->is_plain_classic];
-}
-
 int64_t queue_replica_state_stamp(const struct queue_replica *r)
 {
     return r->fsm ? r->fsm->stamp_ms : plain_stamp(r);
@@ -72,7 +67,7 @@ struct queue_fsm *queue_replica_machine(struct queue_replica *r)
 {
     if (!r->fsm) {
         r->fsm = mem_alloc(sizeof(*r->fsm));
-        queue_fsm_init(r->fsm, &plain_states[r->is_plain_classic].settings);
+        queue_fsm_init(r->fsm, &queue_plain_states[r->is_plain_classic].settings);
         r->fsm->settings.metadata_version = r->plain_version;
         r->fsm->stamp_ms = plain_stamp(r);
         if (r->is_plain_used) {
@@ -88,7 +83,7 @@ struct queue_fsm *queue_replica_machine(struct queue_replica *r)
 
 static bool is_plain(const struct queue_fsm *f)
 {
-    const struct queue_settings *s = &f->settings, *first = &plain_states[s->is_classic].settings;
+    const struct queue_settings *s = &f->settings, *first = &queue_plain_states[s->is_classic].settings;
     if (f->busy || f->replication != QUEUE_AS_FOUNDED || f->has_had_consumer || f->is_abandoned || s->metadata_version > UINT32_MAX) {
         return false;  // The replica keeps the version as 32 bits.
     }

@@ -105,11 +105,6 @@ bool queue_numbers_settle(struct queue_numbers *n, uint64_t *first, uint64_t las
     return true;
 }
 
-bool queue_numbers_has_unsettled(const struct queue_numbers *n)
-{
-    return n->current.unsettled > 0 || n->earlier_count > n->settled_runs;
-}
-
 uint64_t queue_numbers_unsettled(const struct queue_numbers *n)
 {
     uint64_t sum = n->current.unsettled;

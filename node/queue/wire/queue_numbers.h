@@ -34,5 +34,9 @@ uint64_t queue_numbers_add(struct queue_numbers *n, uint64_t log_number);
 bool queue_numbers_settle(struct queue_numbers *n, uint64_t *first, uint64_t last, uint64_t *log_first,
                           uint64_t *log_last);
 
-bool queue_numbers_has_unsettled(const struct queue_numbers *n);
+static inline bool queue_numbers_has_unsettled(const struct queue_numbers *n)
+{
+    return n->current.unsettled > 0 || n->earlier_count > n->settled_runs;
+}
+
 uint64_t queue_numbers_unsettled(const struct queue_numbers *n);  // Takes a step for each run.

@@ -502,8 +502,12 @@ struct queue_replica {
 };
 static_assert(sizeof(struct queue_replica) <= 88, "an idle queue costs one small struct (engine-notes 7.9)");
 
+extern const struct queue_fsm queue_plain_states[2];
 // The machine as it is, to be read, but for the stamp (below), the settings' version and `nodes`; until the next apply.
-const struct queue_fsm *queue_replica_state(const struct queue_replica *r);
+static inline const struct queue_fsm *queue_replica_state(const struct queue_replica *r)
+{
+    return r->fsm ? r->fsm : &queue_plain_states[r->is_plain_classic];
+}
 int64_t queue_replica_state_stamp(const struct queue_replica *r);
 // Whether `wanted` has something for the log. Rules that wait for FEATURE_QUEUE_RULES do not count.
 bool queue_replica_wants_settings(struct queue_replica *r);
