@@ -319,8 +319,8 @@ void queue_server_pause(struct queue_server *v, bool is_paused)
         return;
     }
     v->quiet_bytes = 0;
-    if (!list_is_empty(
-            &v->consumers)) {  // The first may fill the connection, so they take turns at being first.
+    // The first consumer may fill the connection, so they take turns at being first.
+    if (!list_is_empty(&v->consumers)) {
         list_add_tail(&v->consumers, list_pop(&v->consumers));
     }
     list_each(item, &v->consumers)
