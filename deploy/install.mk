@@ -89,7 +89,7 @@ IMAGE_FLAGS ?=
 dist:
 	@deploy/make-dist check $(ENGINE)
 	@$(DEPENDENCIES) install deb portable rpm docs
-	@$(MAKE) --no-print-directory PGO=$(or $(PGO),1) deb portable rpm docs
+	@$(MAKE) --no-print-directory deb portable rpm docs
 	@deploy/make-dist write $(CONTAINER_ENGINE) $(B) $(VERSION) $(IMAGE) $(IMAGE_FLAGS)
 
 # Rewrites the generated end of docs/reference/configuration.md.

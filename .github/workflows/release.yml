@@ -24,7 +24,7 @@ jobs:
           persist-credentials: false
       - name: Compare the tag with the version
         run: grep -F "WARREN_VERSION \"${GITHUB_REF_NAME#v}\"" node/base/version.h
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && make dist
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && make dist PGO=1
       - name: Try the archive
         run: |
           mkdir /tmp/warren

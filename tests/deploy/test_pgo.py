@@ -56,6 +56,12 @@ def test_packages_fall_back_aloud_unless_the_profile_is_required(tmp_path, setti
     assert done.returncode == 2 and reason in done.stderr
 
 
+def test_make_dist_does_not_require_the_profile_by_itself(tmp_path):
+    done = attempt_make(tmp_path, "--dry-run", "MAKE=: make", "dist")
+    [packages] = [line.split() for line in done.stdout.splitlines() if line.startswith(": make")]
+    assert "PGO=1" not in packages
+
+
 def test_another_value_than_0_or_1_is_refused(tmp_path):
     assert "PGO must be 0 or 1" in attempt_make(tmp_path, "packaged-server", "PGO=yes").stderr
 

@@ -57,7 +57,7 @@ def test_make_cluster(stable, box):
 
 
 def test_the_packages_are_made_inside_the_checkout(stable):
-    stable.in_checkout("make dist; cd build/dist; sha256sum -c SHA256SUMS", FLAGS)
+    stable.in_checkout("make dist PGO=1; cd build/dist; sha256sum -c SHA256SUMS", FLAGS)
     made = sorted(path.suffix for path in stable.path(CHECKOUT).glob("build/dist/warren*"))
     assert made == [".deb", ".gz", ".gz", ".gz", ".rpm"]
     assert stable.in_checkout("git status --porcelain; ls ..") == "warren copy\n"
