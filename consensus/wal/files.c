@@ -296,13 +296,13 @@ enum rc wal_fill(struct wal *w, bool is_idle, bool *more)
         w->fill_free_at = 0;
     }
     enum rc rc = RC_OK;
-    if (w->file_bytes != w->config.file_bytes) {
-        w->fill_at = UINT64_MAX;  // Of a size of its own for a large record, or outgrown: it is not used again.
+    if (w->file_bytes > w->config.file_bytes) {
+        w->fill_at = UINT64_MAX;  // Of a size of its own, for a large record: it is not used again.
     }
-    if (is_idle && w->file != NULL && w->fill_at != UINT64_MAX) {
+    if (w->file != NULL && w->fill_at != UINT64_MAX) {
         // Only where no batch and no region lies, whatever the file system takes for a hole.
         w->fill_at = w->fill_at > w->offset ? w->fill_at : w->offset;
-        rc = fill_slice(w, w->file, &w->fill_at, w->limit, true);
+        rc = fill_slice(w, w->file, &w->fill_at, w->limit, is_idle);
         w->fill_at = rc == RC_OK ? w->fill_at : UINT64_MAX;
     } else if (w->pool_count > 0 && w->fill_free_at != UINT64_MAX) {
         rc = fill_free(w, is_idle);
@@ -314,11 +314,13 @@ enum rc wal_fill(struct wal *w, bool is_idle, bool *more)
 
 bool wal_fill_is_behind(const struct wal *w)
 {
+    if (w->fill_at != UINT64_MAX) {
+        return w->fill_at < w->offset + WAL_FILL_AHEAD_BYTES;
+    }
     if (w->pool_count == 0) {
         return false;
     }
-    const bool is_next_larger = w->file_bytes < w->config.file_bytes;
-    return w->fill_free != w->pool[w->pool_count - 1] || w->fill_free_at <= (is_next_larger ? 2 : 1) * w->offset;
+    return w->fill_free != w->pool[w->pool_count - 1] || w->fill_free_at < WAL_FILL_AHEAD_BYTES;
 }
 
 void wal_trim(struct wal *w)

@@ -14,6 +14,8 @@ enum {
     WAL_MERGE_FRACTION = 16,   // At start a last file less full than 1/16 is copied into the new one, so that a node
                                // that is restarted over and over does not leave a file behind each time.
     WAL_FILL_BYTES = 256 << 10,  // Zeros written at a time (wal_fill).
+    // Under load, zeros stay this far ahead of the log, so that they are on the disk before a batch gets there.
+    WAL_FILL_AHEAD_BYTES = 4 << 20,
     WAL_PATH_MAX = 512,
 };
 // Distance of the first batch number after a recovery from the highest one seen, so that no number is used twice even
@@ -180,8 +182,8 @@ struct wal_file *wal_file_add(struct wal *w, uint64_t seq, uint64_t bytes);
 void wal_file_prepare(struct wal *w, uint64_t salt);
 // Begins the new file with the composed batch: header, batch, sync, rename to its name, directory sync.
 MUST_USE enum rc wal_file_begin(struct wal *w, struct disk_file **out);
-// Whether the next file has been filled less far than the log has come in the current one. Beside a load no more is
-// needed, and each slice delays a sync.
+// Whether the zeros are less than WAL_FILL_AHEAD_BYTES ahead of the log, or of the start of the next file once the
+// current one is filled. Beside a load no more is needed, and each slice delays a sync.
 bool wal_fill_is_behind(const struct wal *w);
 // A file nobody needs any more goes to the pool or is removed. Failing to do so is harmless and only logged.
 void wal_file_discard(struct wal *w, uint64_t seq, uint64_t bytes);

@@ -42,8 +42,7 @@ enum {
     SMALL_AFTER = 10,     // Tries until a smaller file will do: until then retirement may have made room for a whole one.
     MARK_AFTER_MS = 10,  // Quiet time after which the last batch gets a mark (README.md).
     FILL_EVERY_MS = 8,    // Between two slices of zeros (wal_fill): 32 MB/s, which a slow disk can bear.
-    FILL_BATCH_MAX = 32 << 10,  // Beside longer batches a sync is paid for by many, and the disk has enough to do;
-    FILL_SYNC_MAX_NS = 1000000,  // so it has where a sync takes longer.
+    FILL_BATCH_MAX = 32 << 10,  // Beside longer batches a sync is paid for by many, and the disk has enough to do.
     // While a backlog builds, each file is written only once, and zeros would double that. They then wait for so much
     // quiet, or for batches that are mostly padding: a file of those is recycled.
     FILL_AFTER_BACKLOG_MS = 1000,
@@ -497,8 +496,8 @@ static void write_batch(struct runner *r)
     }
     atomic_store_explicit(&t->shared_file_count, wal_file_count(t->wal), memory_order_relaxed);
     deliver(t);
-    if (t->wants_fill && has_records && bytes <= FILL_BATCH_MAX && t->times.mean_ns <= FILL_SYNC_MAX_NS && !b->is_composed &&
-        !is_backlog && wal_fill_is_behind(t->wal) && t->busy_ns - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
+    if (t->wants_fill && has_records && bytes <= FILL_BATCH_MAX && !b->is_composed && !is_backlog &&
+        wal_fill_is_behind(t->wal) && t->busy_ns - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
         fill(r, false);
     }
 }

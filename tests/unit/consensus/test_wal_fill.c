@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Zeros ahead of the log: what is filled when, and what happens where it cannot be.
 // links: node/base proto consensus/wal tests/sim
+#include "consensus/wal/growth.h"
 #include "tests/unit/consensus/wal_fixture.h"
 
 static struct fixture fx;
@@ -75,26 +76,52 @@ START_TEST(an_idle_log_fills_its_current_file_first_and_then_the_free_one)
 }
 END_TEST
 
-START_TEST(beside_a_load_only_the_free_file_is_filled_whose_zeros_no_batch_has_to_sync)
+START_TEST(beside_a_load_the_current_file_is_filled_first_and_no_slice_is_synced)
 {
     slices_left = 3;
-    for (int i = 0; i < 10; i++) {
-        ck_assert(fill(false));  // The current file is left.
-        ck_assert_ptr_ne(filled, fx.wal->file);
+    for (int i = 0; i < 3; i++) {
+        ck_assert(fill(false));
+        ck_assert_ptr_eq(filled, fx.wal->file);
     }
-    ck_assert_uint_eq(calls, 3);
+    slices_left = 2;
+    ck_assert(fill(false));
+    ck_assert_ptr_ne(filled, fx.wal->file);
+    ck_assert(!fill(false));
+    ck_assert_uint_eq(calls, 5);
     ck_assert_uint_eq(syncs, 0);
 }
 END_TEST
 
-START_TEST(beside_a_load_the_zeros_only_keep_pace_with_the_log)
+static uint32_t fill_while_behind(void)
 {
-    for (uint64_t slices = 1; slices <= 3; slices++) {
-        fx.wal->offset = slices * WAL_FILL_BYTES - WAL_HEADER_BYTES;
-        ck_assert(wal_fill_is_behind(fx.wal));
+    calls = 0;
+    while (wal_fill_is_behind(fx.wal)) {
         ck_assert(fill(false));
-        ck_assert(!wal_fill_is_behind(fx.wal));
     }
+    return calls;
+}
+
+START_TEST(beside_a_load_the_zeros_only_keep_their_lead_on_the_log)
+{
+    const uint32_t lead = WAL_FILL_AHEAD_BYTES / WAL_FILL_BYTES;
+    ck_assert_uint_eq(fill_while_behind(), lead);
+    fx.wal->offset += WAL_FILL_BYTES;
+    ck_assert_uint_eq(fill_while_behind(), 1);
+    ck_assert_ptr_eq(filled, fx.wal->file);
+    fx.wal->offset += WAL_FILL_BYTES;
+    slices_left = 1;  // The current file ends, so the lead goes on in the next one.
+    ck_assert_uint_eq(fill_while_behind(), 1 + lead);
+    ck_assert_ptr_ne(filled, fx.wal->file);
+}
+END_TEST
+
+START_TEST(a_file_that_the_log_has_outgrown_is_filled_while_it_is_current)
+{
+    wal_want_file_bytes(fx.wal, 2 << 20);
+    ck_assert(wal_top_up(fx.wal));
+    ck_assert_uint_lt(fx.wal->file_bytes, fx.wal->config.file_bytes);
+    ck_assert(fill(false));
+    ck_assert_ptr_eq(filled, fx.wal->file);
 }
 END_TEST
 
@@ -162,8 +189,10 @@ START_TEST(a_free_file_that_is_gone_is_given_up)
     char path[WAL_PATH_MAX];
     wal_free_path(fx.wal, fx.wal->pool[0], path);
     ck_assert_int_eq(fx.config.disk->unlink(fx.config.disk, path), RC_OK);
-    ck_assert(fill(false));
-    ck_assert_uint_eq(calls, 0);
+    slices_left = 1;
+    ck_assert(fill(false));  // The current file.
+    ck_assert(!fill(false));
+    ck_assert_uint_eq(calls, 1);
     ck_assert_uint_eq(fx.wal->fill_free_at, UINT64_MAX);
 }
 END_TEST
@@ -183,8 +212,9 @@ int main(void)
     TCase *t = tcase_create("all");
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, an_idle_log_fills_its_current_file_first_and_then_the_free_one);
-    tcase_add_test(t, beside_a_load_only_the_free_file_is_filled_whose_zeros_no_batch_has_to_sync);
-    tcase_add_test(t, beside_a_load_the_zeros_only_keep_pace_with_the_log);
+    tcase_add_test(t, beside_a_load_the_current_file_is_filled_first_and_no_slice_is_synced);
+    tcase_add_test(t, beside_a_load_the_zeros_only_keep_their_lead_on_the_log);
+    tcase_add_test(t, a_file_that_the_log_has_outgrown_is_filled_while_it_is_current);
     tcase_add_test(t, each_file_that_comes_next_is_looked_at_and_each_that_is_begun);
     tcase_add_test(t, a_file_made_for_one_large_record_is_not_filled_for_it_is_not_used_again);
     tcase_add_test(t, while_the_store_is_short_of_room_nothing_is_filled);

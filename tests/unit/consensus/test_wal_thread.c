@@ -329,6 +329,35 @@ START_TEST(on_a_slow_disk_a_batch_starts_while_earlier_ones_are_being_synced)
 }
 END_TEST
 
+static _Atomic int shared_fills;
+static enum rc endless_fill(struct disk_file *f, uint64_t from, uint64_t to, uint64_t bytes, uint64_t *next)
+{
+    (void)f, (void)to, (void)bytes;
+    atomic_fetch_add(&shared_fills, 1);
+    *next = from;
+    return RC_OK;
+}
+
+START_TEST(slow_syncs_do_not_stop_the_zeros_ahead_of_a_busy_log)
+{
+    real_sync = disk->sync;
+    disk->sync = slow_sync;
+    disk->fill = endless_fill;
+    open_all(8 << 20);
+    static struct worker w;
+    worker_prepare(&w);
+    for (int i = 0; i < 60; i++) {
+        if (i == 20) {
+            atomic_store(&shared_fills, 0);  // By now the log knows that its syncs are slow.
+        }
+        wal_thread_submit(thread, 0, &w.submissions[i]);
+        wait_submission(&w.submissions[i]);
+    }
+    ck_assert_int_ge(atomic_load(&shared_fills), 5);
+    close_all();
+}
+END_TEST
+
 static uint64_t cpu_ns(void)
 {
     struct timespec t;
@@ -523,6 +552,7 @@ int main(void)
     tcase_add_test(t, a_quiet_log_vouches_for_its_last_batch);
     tcase_add_test(t, a_failed_sync_ends_the_process_and_leaves_a_mark);
     tcase_add_test(t, on_a_slow_disk_a_batch_starts_while_earlier_ones_are_being_synced);
+    tcase_add_test(t, slow_syncs_do_not_stop_the_zeros_ahead_of_a_busy_log);
     tcase_add_test(t, an_idle_thread_sleeps);
     tcase_add_test(t, an_idle_thread_fills_what_lies_ahead_of_the_log);
     tcase_add_test(t, on_a_full_disk_the_log_goes_on_in_what_is_retired_and_waits_beyond_that);
