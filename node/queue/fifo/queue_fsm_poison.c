@@ -51,7 +51,7 @@ struct queue_poison {
     uint32_t lone_failures;
     uint8_t extensions;    // How often the wait has been made longer.
     bool has_tried;        // A trial has delivered something with this wait and this watched message.
-    bool restricts_gets;   // The client that failed takes its messages by basic.get.
+    bool restricts_gets;   // A client that uses basic.get has failed. It lasts as long as the search.
     bool delays_suspects;  // Rounds have not found the poison. It lasts as long as `watched`.
     bool has_hung;         // The watched message last failed by a timeout that no trial had caused.
     int64_t delivered_ms;  // When the watched message was last delivered.
@@ -362,7 +362,7 @@ static void begin_trial(struct queue_fsm *f, const struct failure *e, uint64_t f
     return_suspects(f, e, 0, UINT64_MAX);
     queue_returns_put_first(&f->returns, f->returns.count - returned);
     p->phase = TRYING;
-    p->restricts_gets = e->consumer->id == 0;
+    p->restricts_gets |= e->consumer->id == 0;
     p->left += held - e->consumer->held;
     p->passed = p->given = 0;
     restart_wait(f, p);
@@ -504,6 +504,9 @@ void queue_poison_consumer_failed(struct queue_fsm *f, struct queue_fsm_consumer
     const struct failure e = {.consumer = c, .first = first, .last = last, .is_counted = is_counted};
     if (found.watched) {
         watch(p, found.watched);
+        if (c->id == 0 && !p->restricts_gets) {
+            p->has_tried = false;  // The get bypassed the trial, so this failure says nothing about the wait.
+        }
         p->has_hung = p->has_tried ? p->has_hung : is_timeout;
     }
     if (is_in_round && is_timeout && !(is_counted && p->has_hung)) {

@@ -34,6 +34,7 @@ struct worker {
 static struct kit k;
 static struct habits habits;
 static struct worker workers[WORKERS_MAX];
+static const struct worker *only_getter;  // Unless NULL, it uses gets while the others consume.
 static uint32_t workers_count, messages_count, closes;
 static int64_t step_ms;
 static bool share_a_process;
@@ -68,6 +69,7 @@ static void start_at(uint32_t level, struct queue_settings s, uint32_t count, ui
     closes = 0;
     step_ms = STEP_MS;
     share_a_process = false;
+    only_getter = NULL;
     kit_open(&k, kit_id(1, 1, sessions = 1));
     for (uint32_t i = 0; i < count; i++) {
         publish(i, groups);
@@ -99,14 +101,19 @@ static struct task *job_of(const struct queue_unsettled *u)
     return &jobs[low];
 }
 
-static uint32_t consumer_id(void)
+static bool uses_get(const struct worker *w)
 {
-    return habits.uses_get ? 0 : 1;
+    return habits.uses_get || w == only_getter;
+}
+
+static uint32_t consumer_id(const struct worker *w)
+{
+    return uses_get(w) ? 0 : 1;
 }
 
 static const struct queue_unsettled *held_after(const struct worker *w, uint64_t number)
 {
-    const struct queue_fsm_consumer *c = kit_consumer(&k, w->id, consumer_id());
+    const struct queue_fsm_consumer *c = kit_consumer(&k, w->id, consumer_id(w));
     return c ? queue_fsm_next(c, number) : NULL;
 }
 
@@ -117,7 +124,7 @@ static uint64_t count_dropped(void)
 
 static uint32_t count_held(const struct worker *w)
 {
-    const struct queue_fsm_consumer *c = kit_consumer(&k, w->id, consumer_id());
+    const struct queue_fsm_consumer *c = kit_consumer(&k, w->id, consumer_id(w));
     return c ? c->held : 0;
 }
 
@@ -127,8 +134,9 @@ static void end_session(struct worker *w)
     const struct {
         uint32_t count;
         struct queue_settle_wire seen, unseen;
-    } __attribute__((packed)) body = {
-        2, {0, w->seen, consumer_id(), QUEUE_RETURN}, {w->seen + 1, UINT64_MAX, consumer_id(), QUEUE_UNSEEN}};
+    } __attribute__((packed)) body = {2,
+                                      {0, w->seen, consumer_id(w), QUEUE_RETURN},
+                                      {w->seen + 1, UINT64_MAX, consumer_id(w), QUEUE_UNSEEN}};
     if (w->id.counter != 0) {
         kit_control(&k, QUEUE_COMMAND_END, w->id, &body, sizeof(body));
     }
@@ -201,7 +209,7 @@ static void close_worker(struct worker *w)
 static void receive(struct worker *w)
 {
     const struct queue_fsm_consumer *c = kit_consumer(&k, w->id, 0);
-    if (habits.uses_get && (!c || c->held < habits.prefetch)) {
+    if (uses_get(w) && (!c || c->held < habits.prefetch)) {
         kit_control(&k, QUEUE_COMMAND_GET, w->id, NULL, 0);
     }
     for (const struct queue_unsettled *u; (u = held_after(w, w->seen)) != NULL; w->seen = u->number) {
@@ -241,7 +249,7 @@ static bool work_on_full_batches(struct worker *w)
              u = held_after(w, u->number)) {
             job_of(u)->is_done = true;
         }
-        kit_settle(&k, w->id, consumer_id(), 1, last, QUEUE_ACK);
+        kit_settle(&k, w->id, consumer_id(w), 1, last, QUEUE_ACK);
     }
 }
 
@@ -266,7 +274,7 @@ static bool work(struct worker *w)
         number = u->number;
         if (job_of(u)->ends_at_ms <= k.now_ms) {
             job_of(u)->is_done = true;
-            kit_settle(&k, w->id, consumer_id(), number, number, QUEUE_ACK);
+            kit_settle(&k, w->id, consumer_id(w), number, number, QUEUE_ACK);
             if (++w->acknowledged == habits.quota) {
                 receive(w);
                 return false;
@@ -286,7 +294,7 @@ static void run_step(void)
     for (struct worker *w = workers; w < workers + workers_count; w++) {
         if (w->id.counter == 0 && k.now_ms >= w->starts_at_ms) {
             kit_open(&k, w->id = kit_id(1, 1, ++sessions));
-            if (!habits.uses_get) {
+            if (!uses_get(w)) {
                 kit_consume(&k, w->id, 1, habits.prefetch, 0);
             }
         }
@@ -402,6 +410,21 @@ START_TEST(only_poison_messages_are_dropped_and_their_deliveries_are_bounded)
     ck_assert_uint_le(max_u32(jobs[6].deliveries, jobs[77].deliveries), share_a_process ? 80 : 50);
     kit_tick(&k, 1000);
     ck_assert(!queue_fsm_seeks_poison(&k.fsm));
+}
+END_TEST
+
+// Each takes the poison message while the other restarts.
+START_TEST(a_poison_message_that_kills_a_consumer_and_a_getter_in_turns_is_not_delayed)
+{
+    start(_i % 2 ? 200 : 1);
+    habits = (struct habits){.prefetch = 10, .job_ms = _i / 4 ? 500 : 0};
+    workers_count = 2;
+    only_getter = &workers[_i / 2 % 2];
+    jobs[0].is_poison = true;
+    ck_assert_int_le(run_until_empty(), 30000);
+    ck_assert_uint_eq(count_lost(), 0);
+    ck_assert_uint_eq(count_dropped(), 1);
+    ck_assert_uint_le(jobs[0].deliveries, 22);
 }
 END_TEST
 
@@ -676,6 +699,8 @@ int main(void)
     tcase_add_test(tests, a_worker_that_restarts_is_not_slowed_down_and_its_messages_keep_counting);
     tcase_add_loop_test(tests, only_poison_messages_are_dropped_and_their_deliveries_are_bounded, 0,
                         SETUPS * POISONED_COUNT);
+    tcase_add_loop_test(tests, a_poison_message_that_kills_a_consumer_and_a_getter_in_turns_is_not_delayed, 0,
+                        8);
     tcase_add_loop_test(tests, a_poison_message_that_is_slow_to_act_ends_too, 0, 2 * SLOW_COUNT);
     tcase_add_loop_test(tests,
                         workers_that_act_only_on_full_batches_lose_nothing_and_get_past_poison_messages, 0,
