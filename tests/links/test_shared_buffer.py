@@ -81,3 +81,28 @@ def test_a_buffer_of_the_same_name_on_another_broker_keeps_nothing(sites):
         delete_upstream(down, "old")
         wait_until(lambda: up.names("queues") == [] == up.names("exchanges"))
         assert len(elsewhere.names("queues")) == 1
+
+
+@pytest.mark.long
+def test_a_buffer_on_a_node_that_is_down_stays_for_an_upstream_that_has_never_connected(single):
+    with Cluster(3) as far:
+        up, down = ShovelSite(far, "up"), ShovelSite(single, "down-absent-node")
+        down.put(path("policies", down.vhost, "full"),
+                 {"pattern": "^q$", "definition": {"max-length": 0, "overflow": "reject-publish"}})
+        down.queue("q", EXCHANGE, kind="classic")
+        down.upstream("old", up.uri("n1"))
+        down.policy(r"^amq\.fanout$")
+        down.await_links(1)
+        up.publish(EXCHANGE, "", *BODIES)
+        [buffer] = up.names("queues")
+        far.ctl("n1", "move_queue", buffer, "n3@localhost", "--vhost", up.vhost)
+        far.do("stop", "n3")
+        down.upstream("new", up.uri("n2", login="guest:wrong"))
+        delete_upstream(down, "old")
+        wait_until(lambda: up.intermediates() == [])
+        assert up.names("queues") == [buffer]
+        far.do("start", "n3")
+        far.do("await", "n3")
+        down.upstream("new", up.uri("n2"))
+        expect_all(down, BODIES)
+        down.delete("vhosts", down.vhost)

@@ -7,7 +7,8 @@
 // link's addresses.
 //
 // Nothing is known of a link that has other addresses and has never connected. It gets a few seconds to do
-// so. After that, the buffer is deleted only if it is empty and unused.
+// so. After that the buffer stays, even if it seems empty: a queue whose node is down is reported as not
+// found, one without a majority as empty, and a quorum queue cannot be deleted on a condition.
 #include "node/base/escape.h"
 #include "node/base/reply_code.h"
 #include "node/base/retry.h"
@@ -64,26 +65,6 @@ static void note_use(struct exchange_link *x, enum buffer_use use)
 
 // ---- the decision ----
 
-static void on_buffer_counted(void *ctx, struct link_end *end, const struct link_answer *answer)
-{
-    (void)end;
-    struct exchange_link *x = ctx;
-    if (answer->code != REPLY_NOT_FOUND &&
-        !forwarder_succeeded(&x->forwarder, answer, "look up the buffer queue")) {
-        return;
-    }
-    if (answer->messages == 0 && answer->consumers == 0) {
-        intermediate_retire(x, BUFFER_IS_DELETED);
-        return;
-    }
-    link_warn(
-        x->forwarder.link,
-        "the buffer queue '%s' stays with its %u messages, because another upstream may be the same broker; "
-        "if it is not, delete the queue by hand",
-        escape_name(buf_span(&x->buffer)).text, answer->messages);
-    intermediate_retire(x, BUFFER_STAYS);
-}
-
 static void decide(struct exchange_link *x)
 {
     struct forwarder *f = &x->forwarder;
@@ -99,9 +80,11 @@ static void decide(struct exchange_link *x)
                   escape_name(buf_span(&x->buffer)).text);
         intermediate_retire(x, BUFFER_COLLECTS);
     } else {
-        const struct link_request count = {
-            .action = LINK_QUEUE_DECLARE, .name = buf_span(&x->buffer), .is_passive = true};
-        exchange_link_request(x, count, on_buffer_counted);
+        link_warn(f->link,
+                  "the buffer queue '%s' stays with any messages in it, because another upstream may be the "
+                  "same broker; if it is not, delete the queue by hand",
+                  escape_name(buf_span(&x->buffer)).text);
+        intermediate_retire(x, BUFFER_STAYS);
     }
 }
 
