@@ -206,6 +206,15 @@ static void turn_storing(struct node_worker *w, uint64_t now)
     finish(w);
 }
 
+// The last step also waits for the notice of the stop, because another node may connect at any time.
+static bool is_queues_step_done(struct node_worker *w)
+{
+    if (!queue_service_stop_step(w->queues, w->drain.queues_step)) {
+        return false;
+    }
+    return w->drain.queues_step != QUEUE_STOP_CLOSE || !absent_node_is_announcing(w->sessions);
+}
+
 uint64_t drain_turn(struct node_worker *w, uint64_t now)
 {
     struct drain *d = &w->drain;
@@ -229,7 +238,7 @@ uint64_t drain_turn(struct node_worker *w, uint64_t now)
         turn_storing(w, now);
     } else if (d->phase == DRAIN_STORING) {
         turn_storing(w, now);
-    } else if (d->phase == DRAIN_QUEUES && (queue_service_stop_step(w->queues, d->queues_step) || now >= d->until)) {
+    } else if (d->phase == DRAIN_QUEUES && (is_queues_step_done(w) || now >= d->until)) {
         finish(w);
     } else if (d->phase == DRAIN_KEPT) {
         // Leads can come back in maintenance mode.

@@ -31,17 +31,19 @@ void absent_node_note_stop(struct session_service *s, uint32_t node_id, uint64_t
 void absent_node_note_end(struct session_service *s, uint32_t node_id)
 {
     const uint64_t incarnation = queue_node_incarnation(s->config.queues, node_id);
-    if (incarnation != 0 && !queue_service_has_passed_barrier(s->config.queues)) {
-        map_put(&s->stops.ended_during_start, node_id, (void *)(uintptr_t)incarnation);
+    const bool was_connected = map_remove(&s->stops.connected, node_id) != NULL;
+    if (incarnation != 0 && (!was_connected || !queue_service_has_passed_barrier(s->config.queues))) {
+        map_put(&s->stops.ended_unheard, node_id, (void *)(uintptr_t)incarnation);
         s->are_all_nodes_back = false;
     }
 }
 
-// A node that has been down since this one was starting may have announced its stop before that.
+// An end counts as a crash only if a notice could have arrived. That is not so if this node was still
+// starting, or if the other one ended before the two were connected.
 static bool is_stopped(struct session_service *s, uint32_t node_id)
 {
     const uint64_t incarnation = queue_node_incarnation(s->config.queues, node_id);
-    const uintptr_t missed = (uintptr_t)map_get(&s->stops.ended_during_start, node_id);
+    const uintptr_t missed = (uintptr_t)map_get(&s->stops.ended_unheard, node_id);
     if (incarnation <= missed && queue_node_is_down(s->config.queues, node_id)) {
         return true;
     }
@@ -114,9 +116,34 @@ bool absent_node_has_announced(const struct session_service *s)
     return s->stops.has_announced;
 }
 
+struct lane_search {
+    const struct session_cluster *own;
+    bool is_missing;
+};
+
+static void check_session_lane(void *ctx, const struct broker_node *n)
+{
+    struct lane_search *search = ctx;
+    struct net *net = search->own->net;
+    if (n->node_id != search->own->node_id && net->is_connected(net, n->node_id, LANE_CONTROL) &&
+        !net->is_connected(net, n->node_id, LANE_SESSION)) {
+        search->is_missing = true;
+    }
+}
+
+bool absent_node_is_announcing(struct session_service *s)
+{
+    struct lane_search search = {.own = &s->config.cluster};
+    if (s->stops.has_announced && feature_is_enabled(FEATURE_STOP_NOTICES, session_service_level(s))) {
+        broker_node_each(s->config.broker, check_session_lane, &search);
+    }
+    return search.is_missing;
+}
+
 void absent_node_note_connection(struct session_service *s, uint32_t node_id)
 {
     const struct session_cluster *own = &s->config.cluster;
+    map_put(&s->stops.connected, node_id, s);
     if (s->stops.has_announced && feature_is_enabled(FEATURE_STOP_NOTICES, session_service_level(s))) {
         send_notice(s, node_id, 0, own->node_id, own->incarnation);
     }

@@ -14,6 +14,8 @@ bool absent_node_is_expected(struct session *session, struct span queue);
 // Tells all other nodes that this one is stopping. One worker calls it, once it has loaded the metadata.
 void absent_node_announce_stop(struct session_service *s);
 bool absent_node_has_announced(const struct session_service *s);
+// Whether the notice waits for the session lane to a node that this one has only just reached.
+bool absent_node_is_announcing(struct session_service *s);
 void absent_node_note_connection(struct session_service *s, uint32_t node_id);  // It is told again.
 void absent_node_note_end(struct session_service *s, uint32_t node_id);         // Its process has ended.
 void absent_node_note_stop(struct session_service *s, uint32_t node_id, uint64_t incarnation);

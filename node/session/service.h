@@ -39,9 +39,10 @@ struct stops {
     struct list publishers;  // publisher.client_link
     struct list waits;       // For queues that have yet to apply what clients have sent.
     uint64_t waits_made;
-    struct map marks;               // By node id, what its shutdown waits for.
-    struct map ended_during_start;  // By node id, the incarnation that ended before this node was up.
-    bool has_announced;             // This worker has told the other nodes of our own stop.
+    struct map marks;          // By node id, what its shutdown waits for.
+    struct map connected;      // The nodes to which the session lane has connected since they last ended.
+    struct map ended_unheard;  // By node id, the incarnation that ended before it could have told of a stop.
+    bool has_announced;        // This worker has told the other nodes of our own stop.
 };
 
 struct session_service {

@@ -182,7 +182,8 @@ void stops_init(struct stops *all)
     list_init(&all->publishers);
     list_init(&all->waits);
     map_init_u64(&all->marks);
-    map_init_u64(&all->ended_during_start);
+    map_init_u64(&all->connected);
+    map_init_u64(&all->ended_unheard);
 }
 
 void stops_deinit(struct stops *all)
@@ -194,7 +195,8 @@ void stops_deinit(struct stops *all)
         free(list_entry(item, struct handover, link));
     }
     unstored_deinit(all);
-    map_deinit(&all->ended_during_start);
+    map_deinit(&all->connected);
+    map_deinit(&all->ended_unheard);
 }
 
 uint64_t stops_next(const struct stops *all)

@@ -151,6 +151,37 @@ START_TEST(a_node_that_is_stopped_again_during_its_start_still_counts_as_stopped
 }
 END_TEST
 
+// A run can be so short that it ends while its connections are still being made. In every other test, the
+// worker's node has started in between, so that this is the only run that it meets.
+static const uint64_t DELAYS_MS[] = {5, 9, 15};
+enum { STOP_TIMES = 8, SHORT_RUNS = 2 * STOP_TIMES * sizeof(DELAYS_MS) / sizeof(DELAYS_MS[0]) };
+
+START_TEST(a_run_that_is_too_short_to_announce_its_stop_counts_as_stopped)
+{
+    fixture_begin(3, NULL);
+    declare(QUORUM);
+    const uint64_t starts = world_node_starts(fixture.world, RESULTS_NODE);
+    ck_assert(world_inject(fixture.world, WORLD_RESTART, RESULTS_NODE, 0, 8 * SIM_S));
+    AWAIT(!world_node_is_up(fixture.world, RESULTS_NODE));
+    if (_i % 2 == 1) {
+        restart(WORKER_NODE, 100);
+        AWAIT(TRY_RUN(WORKER_NODE, "check_ready"));
+    }
+    const uint64_t step = (uint64_t)_i / 2 % STOP_TIMES, delay_ms = DELAYS_MS[_i / 2 / STOP_TIMES];
+    world_set_link(fixture.world, WORKER_NODE, RESULTS_NODE,
+                   (struct world_link){
+                       .bits_per_s = 1000000000, .delay_ns = delay_ms * SIM_MS, .queue_ns = 20 * SIM_MS});
+    while (world_node_starts(fixture.world, RESULTS_NODE) == starts) {
+        wait_ms(1);
+    }
+    wait_ms(step * 15);
+    stop(RESULTS_NODE);
+    wait_ms(2000);
+    expect_that_a_worker_is_closed();
+    fixture_end();
+}
+END_TEST
+
 // Libraries publish without a delivery mode, and these types store such a message like any other.
 START_TEST(a_transient_result_for_a_replicated_queue_is_protected_too)
 {
@@ -431,6 +462,27 @@ START_TEST(a_client_that_can_lose_no_job_stays_connected)
 }
 END_TEST
 
+// Each worker has its own session lane, so several clients try.
+START_TEST(a_crash_does_not_count_as_a_stop)
+{
+    fixture_begin(3, _i ? "warren.workers = 2" : NULL);
+    declare(QUORUM);
+    ck_assert(world_inject(fixture.world, WORLD_KILL, RESULTS_NODE, 0, 600 * SIM_S));
+    wait_ms(2000);
+    for (int i = 0; i < 4; i++) {
+        struct peer *p = peer_open(DIALECT_AMQP09, 0);
+        amqp09_publish(p, "jobs", 100);
+        amqp09_put_consume(p, "jobs");
+        peer_flush(p);
+        AWAIT(peer_has_received(p, span_str("mmmm")));
+        amqp09_publish(p, "results", 100);
+        ck_assert(!peer_has_received(p, span_str("CONNECTION_FORCED")));
+        peer_close(p);
+    }
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("stops");
@@ -442,6 +494,7 @@ int main(void)
                         START_TIMES);
     tcase_add_loop_test(t, a_node_that_is_stopped_again_during_its_start_still_counts_as_stopped, 0,
                         START_TIMES);
+    tcase_add_loop_test(t, a_run_that_is_too_short_to_announce_its_stop_counts_as_stopped, 0, SHORT_RUNS);
     tcase_add_loop_test(t, a_transient_result_for_a_replicated_queue_is_protected_too, 0, 2);
     tcase_add_loop_test(t, a_planned_promotion_carries_the_results, 0, PROTOCOLS);
     tcase_add_loop_test(t, a_planned_promotion_beside_a_node_that_is_down_carries_the_results, 0,
@@ -457,5 +510,6 @@ int main(void)
     tcase_add_loop_test(t, the_deliveries_of_a_client_that_closes_do_push_messages_out, 0, 2);
     tcase_add_loop_test(t, results_that_wait_for_a_quota_are_stored, 0, 2);
     tcase_add_loop_test(t, a_client_that_can_lose_no_job_stays_connected, 0, SPARED_CLIENTS);
+    tcase_add_loop_test(t, a_crash_does_not_count_as_a_stop, 0, 2);
     return suite_run("planned stops", t);
 }
