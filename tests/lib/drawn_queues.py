@@ -185,6 +185,8 @@ def hold(site: Site, queue: Queue, most: int) -> None:
         else:
             queue.ready.remove(body.decode())
             queue.held[body.decode()] = delivery.delivery_tag
+    # A get may be answered before its commit, and a dry run reads what is committed. This awaits the commit.
+    channel.queue_declare(queue.name, passive=True)
 
 
 def fill(rng: random.Random, site: Site, queue: Queue, most: int = 40) -> Queue:
