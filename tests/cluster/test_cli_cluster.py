@@ -153,7 +153,8 @@ def test_doctor_names_the_command_that_mends_a_finding(healthy):
     wait_until(lambda: {"maintenance", "few_replicas"} <= set(findings()[1]))
     for check in ("maintenance", "few_replicas"):
         healthy.ctl("n1", *findings()[1][check].split()[1:])
-    wait_until(lambda: not {"maintenance", "few_replicas"} & set(findings()[1]))
+    unsettled = {"maintenance", "few_replicas", "missing_replicas", "replica_catching_up"}
+    wait_until(lambda: not unsettled & set(findings()[1]), details=findings)
     wait_until(lambda: findings()[0] == 0, details=findings)
     healthy.do("kill", "n3")
     wait_until(lambda: {"node_down", "queue_at_risk"} <= set(findings()[1]), details=findings)
