@@ -13,6 +13,7 @@
 #include "node/broker/policies/mirrors.h"
 #include "node/broker/placement/placement_tag.h"
 #include "node/broker/record.h"
+#include "node/broker/true_counts.h"
 #include "node/broker/placement/engine_change.h"
 #include "node/queue/policy/policy_keys.h"
 #include "node/queue/queue_driver.h"
@@ -329,6 +330,12 @@ static void ask_for_counts(struct op *op, const struct queue *q, uint32_t timeou
     queue_info_renew(op->broker->config.queues, q->pub.target, timeout_ms, counted, op);
 }
 
+static bool refuses_zeros(const struct op *op)
+{
+    bool is_asked = false;
+    return op->is_passive && table_find_bool(op->arguments, TRUE_COUNTS_KEY, &is_asked) && is_asked;
+}
+
 static bool awaits_counts(const struct op *op, const struct queue *q)
 {
     const struct queue_target *t = q->pub.target;
@@ -351,7 +358,7 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
     const bool is_late = q && rc == RC_TIMEOUT && awaits_counts(op, q);
     if (is_late && op->count_timeout_ms < COUNT_TIMEOUT_MAX_MS) {
         ask_for_counts(op, q, 2 * op->count_timeout_ms);
-    } else if (is_late) {
+    } else if (is_late || (rc != RC_OK && refuses_zeros(op))) {
         op_refuse(op, rc, REPLY_NOT_FOUND, "failed to perform operation on queue '%.*s' in vhost '%s' due to timeout",
                   SPAN_ARGS(op->name), op->vhost);
     } else {

@@ -392,7 +392,9 @@ static void on_length(void *ctx, struct link_end *end, const struct link_answer 
     const bool is_idle = s->unconfirmed == 0 && s->backoff.pause_ms == 0 &&
                          s->forwarded == s->forwarded_at_check &&
                          link_end_pressure(s->destination) == LINK_WRITABLE && !ignores_deliveries(s);
-    s->empty_checks = is_idle && a->code == 0 && a->messages == 0 ? s->empty_checks + 1 : 0;
+    // True counts include the shovel's own consumer. A queue without a majority reports zeros.
+    const bool is_empty = a->code == 0 && a->messages == 0 && a->consumers > 0;
+    s->empty_checks = is_idle && is_empty ? s->empty_checks + 1 : 0;
     s->forwarded_at_check = s->forwarded;
     s->remaining = s->empty_checks >= EMPTY_CHECKS ? 0 : s->remaining;
     shovel_set_timer(s, TIMER_LENGTH, SHOVEL_CHECK_MS);

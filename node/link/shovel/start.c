@@ -5,6 +5,7 @@
 // take and return the same messages again and again.
 #include "node/base/escape.h"
 #include "node/base/reply_code.h"
+#include "node/broker/true_counts.h"
 #include "node/link/end/sections.h"
 #include "node/link/shovel/declaration.h"
 #include "node/link/shovel/run.h"
@@ -165,6 +166,34 @@ static void on_checked(void *ctx, struct link_end *end, const struct link_answer
     }
 }
 
+static void on_counted(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    struct shovel *s = ctx;
+    if (a->code != 0) {
+        char why[512];
+        snprintf(why, sizeof(why), "the queue's length is not known: %.400s", a->text);
+        fail(s, end, link_end_peer(end)->uri, why);
+        return;
+    }
+    s->remaining = a->messages;
+    shovel_save(s);
+    on_ready(s);
+}
+
+// An ordinary declaration also reports zero for a queue that has no majority.
+static void ask_for_true_length(struct shovel *s)
+{
+    struct buf arguments = {0};
+    table_put_bool(&arguments, TRUE_COUNTS_KEY, true);
+    link_end_request(s->source,
+                     &(struct link_request){.action = LINK_QUEUE_DECLARE,
+                                            .name = buf_span(&s->queue),
+                                            .arguments = buf_span(&arguments),
+                                            .is_passive = true},
+                     on_counted, s);
+    buf_deinit(&arguments);
+}
+
 static void on_declared(void *ctx, struct link_end *end, const struct link_answer *a)
 {
     struct shovel *s = ctx;
@@ -173,6 +202,10 @@ static void on_declared(void *ctx, struct link_end *end, const struct link_answe
         return;
     }
     if (end == s->source && s->definition.deletes_after_length && s->remaining < 0) {
+        if (a->messages == 0 && !side->exchange) {
+            ask_for_true_length(s);
+            return;
+        }
         s->remaining = a->messages;
         shovel_save(s);
     }
