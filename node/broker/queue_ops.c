@@ -330,7 +330,7 @@ static void ask_for_counts(struct op *op, const struct queue *q, uint32_t timeou
     queue_info_renew(op->broker->config.queues, q->pub.target, timeout_ms, counted, op);
 }
 
-static bool refuses_zeros(const struct op *op)
+static bool wants_true_counts(const struct op *op)
 {
     bool is_asked = false;
     return op->is_passive && table_find_bool(op->arguments, TRUE_COUNTS_KEY, &is_asked) && is_asked;
@@ -358,12 +358,12 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
     const bool is_late = q && rc == RC_TIMEOUT && awaits_counts(op, q);
     if (is_late && op->count_timeout_ms < COUNT_TIMEOUT_MAX_MS) {
         ask_for_counts(op, q, 2 * op->count_timeout_ms);
-    } else if (is_late || (rc != RC_OK && refuses_zeros(op))) {
+    } else if (is_late || (rc != RC_OK && wants_true_counts(op))) {
         op_refuse(op, rc, REPLY_NOT_FOUND, "failed to perform operation on queue '%.*s' in vhost '%s' due to timeout",
                   SPAN_ARGS(op->name), op->vhost);
     } else {
         op->result.messages = info->ready;
-        op->result.consumers = info->active_consumers;
+        op->result.consumers = wants_true_counts(op) ? info->consumers : info->active_consumers;
         op->result.leader_node = info->leader_node;
         op_ok_found(op, path_queue(span_str(op->vhost), op->name));
     }

@@ -385,6 +385,16 @@ void shovel_on_confirmed(void *ctx, struct link_end *end, uint64_t first, uint64
 
 // ---- timers ----
 
+static bool proves_empty(const struct shovel *s, const struct link_answer *a)
+{
+    if (a->code != 0 || a->messages > 0) {
+        return false;
+    }
+    // Counts without the shovel's own consumer may be those of a queue that has no majority. Another consumer
+    // may be that of an earlier attempt, which holds its messages until the source finds it dead.
+    return s->is_resumed ? a->consumers == 1 : a->consumers > 0;
+}
+
 static void on_length(void *ctx, struct link_end *end, const struct link_answer *a)
 {
     struct shovel *s = ctx;
@@ -392,9 +402,7 @@ static void on_length(void *ctx, struct link_end *end, const struct link_answer 
     const bool is_idle = s->unconfirmed == 0 && s->backoff.pause_ms == 0 &&
                          s->forwarded == s->forwarded_at_check &&
                          link_end_pressure(s->destination) == LINK_WRITABLE && !ignores_deliveries(s);
-    // True counts include the shovel's own consumer. A queue without a majority reports zeros.
-    const bool is_empty = a->code == 0 && a->messages == 0 && a->consumers > 0;
-    s->empty_checks = is_idle && is_empty ? s->empty_checks + 1 : 0;
+    s->empty_checks = is_idle && proves_empty(s, a) ? s->empty_checks + 1 : 0;
     s->forwarded_at_check = s->forwarded;
     s->remaining = s->empty_checks >= EMPTY_CHECKS ? 0 : s->remaining;
     shovel_set_timer(s, TIMER_LENGTH, SHOVEL_CHECK_MS);
@@ -435,10 +443,7 @@ void shovel_wake(struct link *l)
         on_retry_time(s);
     }
     if (shovel_take_timer(s, TIMER_LENGTH)) {
-        link_end_request(s->source,
-                         &(struct link_request){
-                             .action = LINK_QUEUE_DECLARE, .name = buf_span(&s->queue), .is_passive = true},
-                         on_length, s);
+        shovel_ask_for_counts(s, on_length);
     }
     if (shovel_take_timer(s, TIMER_SURVEY)) {
         shovel_survey_on_timer(s);

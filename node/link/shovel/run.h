@@ -160,6 +160,7 @@ struct shovel {
     struct blockage blockage;
     struct retry backoff;  // Its pause is 0 while all is well.
     uint32_t empty_checks;
+    bool is_resumed;  // `remaining` comes from an earlier attempt.
     uint64_t forwarded_at_check;
     uint64_t due_ns[SHOVEL_TIMERS];  // UINT64_MAX: not set.
 
@@ -184,6 +185,7 @@ void shovel_arm(struct shovel *s);
 void shovel_start(struct link *l);
 void shovel_stop(struct link *l);
 void shovel_consume(struct shovel *s);
+void shovel_ask_for_counts(struct shovel *s, link_answer_fn *done);  // Of the source queue.
 void shovel_probe(struct shovel *s);
 // Opens `probe`, a further connection to the source.
 void shovel_open_probe(struct shovel *s, const struct link_end_callbacks *callbacks);

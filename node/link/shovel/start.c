@@ -180,8 +180,7 @@ static void on_counted(void *ctx, struct link_end *end, const struct link_answer
     on_ready(s);
 }
 
-// An ordinary declaration also reports zero for a queue that has no majority.
-static void ask_for_true_length(struct shovel *s)
+void shovel_ask_for_counts(struct shovel *s, link_answer_fn *done)
 {
     struct buf arguments = {0};
     table_put_bool(&arguments, TRUE_COUNTS_KEY, true);
@@ -190,7 +189,7 @@ static void ask_for_true_length(struct shovel *s)
                                             .name = buf_span(&s->queue),
                                             .arguments = buf_span(&arguments),
                                             .is_passive = true},
-                     on_counted, s);
+                     done, s);
     buf_deinit(&arguments);
 }
 
@@ -203,7 +202,7 @@ static void on_declared(void *ctx, struct link_end *end, const struct link_answe
     }
     if (end == s->source && s->definition.deletes_after_length && s->remaining < 0) {
         if (a->messages == 0 && !side->exchange) {
-            ask_for_true_length(s);
+            shovel_ask_for_counts(s, on_counted);  // A queue without a majority reports zero too.
             return;
         }
         s->remaining = a->messages;
@@ -408,6 +407,7 @@ static void restore(struct shovel *s, const json_t *state)
 {
     const struct shovel_definition *d = &s->definition;
     const json_t *offset = json_object_get(state, "offset"), *remaining = json_object_get(state, "remaining");
+    s->is_resumed = remaining != NULL;
     s->remaining = remaining ? json_integer_value(remaining) : d->delete_after;
     s->position.is_known = offset != NULL;
     s->position.next = (uint64_t)json_integer_value(offset);
