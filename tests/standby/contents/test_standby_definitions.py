@@ -126,7 +126,8 @@ def test_a_deletion_after_the_cut_keeps_the_round_from_removing_anything(pair):
         pair.primary.ctl("delete_queue", "work")
         pair.line.change = note_end
     pair.catch_up()
-    assert seen[0] == (False, ["work"]) and seen[-1] == (True, [])
+    with pair.line.held():  # This ends the calls of note_end, which must not outlast the vhost.
+        assert seen[0] == (False, ["work"]) and seen[-1] == (True, [])
 
 
 @pytest.mark.long
