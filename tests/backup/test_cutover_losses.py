@@ -49,6 +49,8 @@ def holding(s, broker, queue, count):
     channel = connection.channel()
     channel.basic_qos(prefetch_count=count)
     assert all(itertools.islice(channel.consume(queue), count))
+    # The deliveries may come before their commit, and a plan counts what is committed.
+    wait_until(lambda: channel.queue_declare(queue, passive=True).method.consumer_count, "the consumer")
     try:
         yield channel
     finally:

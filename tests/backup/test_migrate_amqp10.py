@@ -397,6 +397,7 @@ def test_an_auto_delete_queue_that_is_empty_or_goes_with_its_consumer_needs_no_f
             channel.queue_declare(queue, durable=True, auto_delete=True)
         channel.basic_publish("", "consumed", "held")
         next(channel.consume("consumed"))
+        wait_until(lambda: channel.queue_declare("consumed", passive=True).method.consumer_count)
         plan = "--from", "--cutover", "--dry-run"
         wait_until(lambda: s.run(*plan)["messages", "consumed", "move"]["messages"], "the statistics")
         s.run("--from", "--cutover")
@@ -738,6 +739,7 @@ def test_a_copy_beside_a_client_that_holds_a_message_names_what_it_cannot_prove(
     publish(s, other, [BARE[0], task(0)])
     with s.channel(other) as channel:
         channel.basic_get("q")
+        await_ready(s, 1)
         assert s.run("--from", "--copy", code=75)["conversion", "q", "lost"]["messages"] == 1
 
 

@@ -42,6 +42,11 @@ def fill(tenant, queue, bodies=(), kind="classic", node="n2", **arguments):
     return channel
 
 
+def await_consumer(channel, queue):
+    """Consume-ok may come with an early delivery, before the commit that makes the consumer count."""
+    wait_until(lambda: channel.queue_declare(queue, passive=True).method.consumer_count, "the consumer")
+
+
 def named(prefix, count):
     return [f"{prefix}{n:03}" for n in range(count)]
 
@@ -103,6 +108,7 @@ def test_it_waits_while_consumers_make_room(tenant, verb, overflow):
         channel.basic_ack(delivery.delivery_tag)
 
     channel.basic_consume("to", work)
+    await_consumer(channel, "to")
     assert "would wait" in tenant.json(*words, "--dry-run")["warning"]
     with ThreadPoolExecutor() as pool:
         running = pool.submit(tenant.ctl, *words)
@@ -466,6 +472,7 @@ def test_messages_that_will_not_expire_into_the_target_take_none_of_its_room(ten
     consumed = fill(tenant, "consumed", ["d", "e"], message_ttl=HOUR_MS, **to_target)
     consumed.basic_qos(prefetch_count=1)
     next(consumed.consume("consumed"))
+    await_consumer(consumed, "consumed")
     assert tenant.json(*words)["removed"] == 3
 
 
