@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Measures Warren and RabbitMQ in turn, on two disks, and prints the tables of performance.md."""
+"""Measures Warren and RabbitMQ in turn, on two disks, and prints the main tables of performance.md."""
 import argparse
 import contextlib
 import functools

@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Measures MQTT on Warren, Mosquitto and RabbitMQ in turn, and prints the table of performance.md."""
+"""Measures MQTT on Warren, Mosquitto and RabbitMQ in turn, and prints a table."""
 import argparse
 import contextlib
 import resource

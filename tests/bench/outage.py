@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Plays an outage of the consumers on three nodes, and prints the table of performance.md.
+"""Plays an outage of the consumers on three nodes, and prints a table.
 
 A backlog builds, partly while one node is down. That node returns and another one dies. Then all crash and
 restart, and the backlog is drained from a cold disk. Progress goes to standard error.
