@@ -413,8 +413,8 @@ static uint64_t log_poisoned(struct queue_replica *r, uint64_t now)
                     (long long)queue_replica_state(r)->settings.delivery_limit);
     }
     if (d->delayed_suspects > 0) {
-        log_warning("%s delays %llu possible poison message%s and drops none, because its consumers fail only while they "
-                    "hold several; give the queue a dead-letter exchange to take such messages out",
+        log_warning("%s delays %llu possible poison message%s and drops none, because its consumers' failures may have "
+                    "another cause; give the queue a dead-letter exchange to take such messages out",
                     queue_lead_title(r).text, (unsigned long long)d->delayed_suspects,
                     d->delayed_suspects == 1 ? "" : "s");
     }
