@@ -139,6 +139,7 @@ struct client {
     uint64_t probes_ns;   // Not before this time, so that a full queue does not use up the ledger.
     bool is_commit_due, is_committing, is_rolling_back;
     uint64_t commit_ns;
+    uint64_t held_up_ns;  // When a request of its own was last seen waiting for a crashed node.
 
     enum consumer_state consumer;
     uint64_t consumer_ns;  // When that state was entered.
@@ -178,6 +179,7 @@ struct client_protocol {
     void (*replenish)(struct client *c);                 // Grants credit. It is called after each event.
     void (*tick)(struct client *c);
     bool (*is_idle)(const struct client *c);
+    bool (*is_getting)(const struct client *c);  // A request for one message has no answer yet.
     void (*disconnected)(struct client *c, bool is_orderly);
     void (*intrude)(struct client *c);  // Tries to empty or delete the sink.
 };

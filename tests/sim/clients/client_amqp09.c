@@ -181,6 +181,11 @@ static void replenish(struct client *c)
         &(struct amqp_basic_get){.queue = span_str(c->style.sink->name), .no_ack = c->style.is_auto_ack});
 }
 
+static bool is_getting(const struct client *c)
+{
+    return ((const struct wire *)c->wire)->is_getting;
+}
+
 static void tick(struct client *c)
 {
     ((struct wire *)c->wire)->was_empty = false;
@@ -409,4 +414,5 @@ const struct client_protocol client_amqp09 = {.name = "amqp09",
                                               .end_session = end_session,
                                               .replenish = replenish,
                                               .tick = tick,
+                                              .is_getting = is_getting,
                                               .intrude = intrude};

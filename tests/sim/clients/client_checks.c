@@ -67,10 +67,21 @@ static bool is_overdue_in_outage(const struct client *c, uint64_t sent_ns)
            !run_node_has_failed_since(c->run, c->current->node, c->connected_ns);
 }
 
+// A get or a new subscription waits for the crashed node of a classic queue, and a channel answers in order.
+static bool awaits_crashed_node(const struct client *c)
+{
+    const struct client_protocol *protocol = c->style.protocol;
+    if (!c->style.sink || c->style.sink != c->run->awaited_sink) {
+        return false;
+    }
+    return c->consumer == CONSUMER_STARTING || (protocol->is_getting && protocol->is_getting(c));
+}
+
 static void check_publications(const struct client *c)
 {
     if (c->is_committing) {
-        if (is_overdue(c, c->commit_ns, ANSWER_NS) || is_overdue_in_outage(c, c->commit_ns)) {
+        if (is_overdue(c, c->commit_ns, ANSWER_NS) ||
+            is_overdue_in_outage(c, max_u64(c->commit_ns, c->held_up_ns))) {
             client_violation(c, "gets no answer to its commit");
         }
         return;
@@ -110,6 +121,9 @@ void client_check_deadlines(struct client *c)
     if (is_changing && is_overdue(c, c->consumer_ns, answer_ns(c, c->consumer == CONSUMER_ENDING))) {
         client_violation(c, "gets no answer to the %s of its subscription",
                          c->consumer == CONSUMER_STARTING ? "start" : "end");
+    }
+    if (awaits_crashed_node(c)) {
+        c->held_up_ns = run_now(c->run);
     }
     check_publications(c);
 }

@@ -64,6 +64,7 @@ struct run {
     bool has_quorum_sessions;   // The queues of persistent MQTT sessions are quorum queues.
     bool has_growing_windows;   // mqtt.prefetch is not set.
     bool breaks_link;           // One link breaks during the load, and all that follows must work without it.
+    const struct sink *awaited_sink;   // A classic queue whose node crashes in the outage. May be NULL.
     void (*on_load)(struct run *run);  // Called when the load begins. May be NULL.
     struct pace *pace;                 // One block, for the checks of workload_pace.c. May be NULL.
     struct quotas *quotas;             // Likewise for workload_quotas.c.

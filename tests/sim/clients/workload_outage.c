@@ -14,6 +14,9 @@ static void on_outage_due(struct sim *s, void *arg, uint64_t unused)
     const uint32_t fault = run_pick_bit(run, WORLD_KILL | WORLD_POWER_CUT | WORLD_RESTART);
     // A process that has ended is known to be down at once, and a silent machine after 10 s.
     run->outage_answer_ns = fault == WORLD_POWER_CUT ? 15 * SIM_S : 5 * SIM_S;
+    if (run->topology.sinks[0].kind == SINK_CLASSIC && fault != WORLD_RESTART) {
+        run->awaited_sink = &run->topology.sinks[0];
+    }
     world_inject(run->world, (enum world_fault)fault, leader != 0 ? leader : 1, 0, OUTAGE_NS);
 }
 
