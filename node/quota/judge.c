@@ -88,6 +88,7 @@ static bool judge_one(struct quota_service *q, struct quota_view *view, uint64_t
     const struct broker_vhost *v =
         broker_vhost_find(q->workers[0].config->broker, span_str(view->quota.name));
     struct quota_sample sample = {.may_count_twice = v && t.sum.queues > broker_vhost_queue_count(v),
+                                  .may_miss_queue = v && t.sum.queues < broker_vhost_queue_count(v),
                                   .is_over_elsewhere = t.is_over_elsewhere};
     for (enum quota_key key = 0; (int)key < QUOTA_STORAGE_KEYS; key++) {
         sample.limits[key] = view->quota.has[key] ? (uint64_t)view->quota.limits[key] : QUOTA_UNLIMITED;

@@ -38,6 +38,35 @@ static bool has_lasted(uint64_t *since, bool is_true, uint32_t ms, uint64_t now_
     return now_ns + 1 - *since >= ms * NS_PER_MS;
 }
 
+// Whether a miscounted queue could be the reason why a raise lowers the level, or why it does not.
+static bool may_misjudge_raise(const struct quota_state *s, const struct quota_sample *sample,
+                               enum quota_level wanted)
+{
+    if (sample->limits[0] == QUOTA_UNLIMITED && sample->limits[1] == QUOTA_UNLIMITED) {
+        return false;
+    }
+    if (sample->may_miss_queue) {
+        return wanted < s->level;
+    }
+    return sample->may_count_twice && wanted != QUOTA_WITHIN && s->level != QUOTA_WITHIN;
+}
+
+// Returns whether a raise, new or waiting, takes effect with this sample.
+static bool follow_raise(struct quota_state *s, bool is_new, bool is_in_doubt, uint64_t now_ns)
+{
+    if (!is_new && s->raise_waits_since == 0) {
+        return false;
+    }
+    if (is_new) {
+        s->raise_waits_since = 0;
+    }
+    if (is_in_doubt && !has_lasted(&s->raise_waits_since, true, QUOTA_HOLD_MS, now_ns)) {
+        return false;
+    }
+    s->raise_waits_since = 0;
+    return true;
+}
+
 void quota_state_step(struct quota_state *s, const struct quota_sample *sample, uint64_t now_ns)
 {
     enum band band = AT_MOST_90;
@@ -55,7 +84,8 @@ void quota_state_step(struct quota_state *s, const struct quota_sample *sample, 
     const bool is_certain = has_lasted(&s->higher_since, wanted > s->level, QUOTA_DOUBT_MS, now_ns);
     const bool has_left_far = has_lasted(&s->below_far_since, band < FROM_110, QUOTA_HOLD_MS, now_ns);
     const bool has_fallen = has_lasted(&s->low_since, band == AT_MOST_90, QUOTA_HOLD_MS, now_ns);
-    if (wanted > s->level ? is_certain || !sample->may_count_twice : is_raised) {
+    const bool takes_raise = follow_raise(s, is_raised, may_misjudge_raise(s, sample, wanted), now_ns);
+    if (wanted > s->level ? is_certain || !sample->may_count_twice : takes_raise) {
         s->level = wanted;
     } else if (has_fallen) {
         s->level = QUOTA_WITHIN;

@@ -4,7 +4,8 @@
 //   QUOTA_OVER      from 100 % of either limit, until both have been at most 90 % for QUOTA_HOLD_MS.
 //   QUOTA_FAR_OVER  from 110 % of either limit, until both have been below that for QUOTA_HOLD_MS.
 //
-// The hold outlasts an election, during which a queue counts for nothing.
+// The hold outlasts an election, during which a queue counts for nothing. A raised limit needs no hold,
+// unless the sample may be wrong: it then waits for one that counts each queue once, for up to QUOTA_HOLD_MS.
 #pragma once
 #include "node/session/admission.h"
 
@@ -18,6 +19,7 @@ struct quota_sample {
     uint64_t limits[QUOTA_STORAGE_KEYS];  // Either may be QUOTA_UNLIMITED.
     uint64_t used[QUOTA_STORAGE_KEYS];
     bool may_count_twice;    // The old and the new leader of a queue may both have reported it.
+    bool may_miss_queue;     // No leader may have reported one.
     bool is_over_elsewhere;  // Another node finds the vhost over these same limits.
 };
 
@@ -29,6 +31,7 @@ struct quota_state {
     uint64_t higher_since;                // The use calls for a higher level.
     uint64_t below_far_since;             // Both are below 110 %.
     uint64_t low_since;                   // Both are at most 90 %.
+    uint64_t raise_waits_since;           // A limit has been raised, and `level` does not reflect that yet.
 };
 
 void quota_state_step(struct quota_state *s, const struct quota_sample *sample, uint64_t now_ns);

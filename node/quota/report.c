@@ -25,8 +25,9 @@ struct report {
 
 struct quota_use quota_own_use(const struct quota_service *q, const struct quota_view *view)
 {
+    // While a raise waits, the level refers to the old limits, and the other nodes must not follow it.
     struct quota_use use = {.version = view->quota.version,
-                            .level = view->state.level,
+                            .level = view->state.raise_waits_since ? QUOTA_WITHIN : view->state.level,
                             .is_throttling = view->is_throttling_here};
     for (uint32_t i = 0; quota_limits_storage(&view->quota) && i < q->config.workers; i++) {
         const struct quota_part *part = &view->account->parts[i];

@@ -62,6 +62,36 @@ START_TEST(raising_the_quota_above_the_use_ends_it_at_once)
 }
 END_TEST
 
+START_TEST(a_raise_waits_for_a_sample_that_counts_every_queue_once)
+{
+    ck_assert_int_eq(after(0, 2000, 0), QUOTA_FAR_OVER);
+    sample.limits[QUOTA_MAX_BYTES] = 1500;
+    sample.may_miss_queue = true;
+    ck_assert_int_eq(after(250, 0, 0), QUOTA_FAR_OVER);
+    sample.may_miss_queue = false;
+    ck_assert_int_eq(after(250, 2000, 0), QUOTA_FAR_OVER);
+    sample.limits[QUOTA_MAX_BYTES] = 2001;
+    sample.may_count_twice = true;
+    ck_assert_int_eq(after(250, 4000, 0), QUOTA_FAR_OVER);
+    sample.may_count_twice = false;
+    ck_assert_int_eq(after(250, 2000, 0), QUOTA_WITHIN);
+}
+END_TEST
+
+START_TEST(a_queue_without_a_leader_delays_a_raise_by_two_seconds_and_a_removal_not_at_all)
+{
+    sample.may_miss_queue = true;
+    ck_assert_int_eq(after(0, 1000, 0), QUOTA_OVER);
+    sample.limits[QUOTA_MAX_BYTES] = 1001;
+    ck_assert_int_eq(after(250, 1000, 0), QUOTA_OVER);
+    ck_assert_int_eq(after(1999, 1000, 0), QUOTA_OVER);
+    ck_assert_int_eq(after(1, 1000, 0), QUOTA_WITHIN);
+    ck_assert_int_eq(after(250, 1001, 0), QUOTA_OVER);
+    sample.limits[QUOTA_MAX_BYTES] = sample.limits[QUOTA_MAX_MESSAGES] = QUOTA_UNLIMITED;
+    ck_assert_int_eq(after(0, 1001, 0), QUOTA_WITHIN);
+}
+END_TEST
+
 START_TEST(a_limit_of_0_is_always_exceeded_and_the_largest_never)
 {
     sample.limits[QUOTA_MAX_BYTES] = INT64_MAX;
@@ -126,6 +156,8 @@ int main(void)
     tcase_add_test(tests, it_is_over_from_100_percent_until_both_have_been_at_90_for_two_seconds);
     tcase_add_test(tests, consumers_are_held_from_110_percent_and_through_an_election);
     tcase_add_test(tests, raising_the_quota_above_the_use_ends_it_at_once);
+    tcase_add_test(tests, a_raise_waits_for_a_sample_that_counts_every_queue_once);
+    tcase_add_test(tests, a_queue_without_a_leader_delays_a_raise_by_two_seconds_and_a_removal_not_at_all);
     tcase_add_test(tests, a_limit_of_0_is_always_exceeded_and_the_largest_never);
     tcase_add_test(tests, a_queue_that_two_leaders_report_blocks_nobody_unless_that_lasts);
     tcase_add_test(tests, a_node_that_missed_the_peak_follows_the_others_only_above_90_percent);

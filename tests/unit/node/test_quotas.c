@@ -208,6 +208,52 @@ START_TEST(a_change_of_leader_does_not_count_a_queue_twice)
 }
 END_TEST
 
+static void set_max_messages(uint32_t limit)
+{
+    char quota[64];
+    snprintf(quota, sizeof(quota), "{\"max-messages\": %u}", limit);
+    run(world_request("set_quota", quota, NULL));
+}
+
+static void move_leader(void)
+{
+    const uint32_t next = world_queue_leader(fixture.world, "/", "q") % NODES + 1;
+    run(world_request("transfer_leadership", "q", world_node_name(fixture.world, next), NULL));
+}
+
+START_TEST(a_raise_that_stays_below_the_use_unblocks_nobody_during_a_change_of_leader)
+{
+    const struct peer *p = fill_and_block(1);
+    for (uint32_t limit = 10; limit < 70; limit++) {
+        if (limit % 10 == 0) {
+            wait_ms(1030);
+            move_leader();
+        }
+        set_max_messages(limit);
+        wait_ms(20);
+    }
+    ck_assert_int_eq(times_received(p, UNBLOCKED), 0);
+    ck_assert_int_eq(messages_in("q"), 100);
+}
+END_TEST
+
+// At 95 %, a node that missed the raise would stay over the quota, and the others would follow it.
+START_TEST(a_raise_above_the_use_unblocks_every_node_during_a_change_of_leader)
+{
+    publish(admin, "q", 100, 10);
+    for (uint32_t i = 0; i < 24; i++) {
+        set_max_messages(100);
+        wait_ms(1030);
+        ck_assert(is_over(1) && is_over(2) && is_over(3));
+        move_leader();
+        wait_ms(i * UINT64_C(10));
+        set_max_messages(105);
+        wait_ms(1000);
+        ck_assert(!is_over(1) && !is_over(2) && !is_over(3));
+    }
+}
+END_TEST
+
 // ---- what fills a vhost, and what doctor says ----
 
 // Whether the text is in doctor's answer.
@@ -395,6 +441,8 @@ int main(void)
     tcase_add_test(tests, a_quota_that_ends_within_a_memory_alarm_unblocks_only_with_the_alarm);
     tcase_add_loop_test(tests, the_vhost_stays_blocked_when_the_leader_of_its_largest_queue_dies, 0, 2);
     tcase_add_test(tests, a_change_of_leader_does_not_count_a_queue_twice);
+    tcase_add_test(tests, a_raise_that_stays_below_the_use_unblocks_nobody_during_a_change_of_leader);
+    tcase_add_test(tests, a_raise_above_the_use_unblocks_every_node_during_a_change_of_leader);
     tcase_add_loop_test(tests, dead_letters_of_deleted_queues_count_until_they_have_left, 0, 2);
     tcase_add_test(tests, doctor_names_the_queue_whose_delayed_messages_fill_the_quota);
     tcase_add_test(tests, doctor_advises_retention_for_a_stream_that_fills_the_quota);
