@@ -35,7 +35,8 @@ static size_t count_mistakes(char *word, const char *name)
     size_t count = edit_distance(span_str(word), span_str(name));
     for (size_t i = 0; word[i] != '\0' && word[i + 1] != '\0'; i++) {
         const char left = word[i], right = word[i + 1];
-        if (!strstr(name, (char[]){right, left, '\0'})) {
+        const char swapped[] = {right, left, '\0'};
+        if (!strstr(name, swapped)) {
             continue;
         }
         word[i] = right;
