@@ -5,7 +5,7 @@
 
 bool losses_are_accepted(const struct migration *m)
 {
-    return command_has_flag(m->command, BALANCE_FLAG + strlen("--"));
+    return command_has_flag(m->command, &BALANCE_FLAG[strlen("--")]);
 }
 
 static void add(struct balance *b, struct loss loss, bool is_accepted, const char *why)
