@@ -2,6 +2,7 @@
 import contextlib
 import itertools
 import json
+import math
 import os
 import re
 import threading
@@ -378,7 +379,6 @@ def test_the_preparation_names_celerys_clients(s, other):
     parameters = pika.URLParameters(s.url(other))
     parameters.client_properties = {"product": "py-amqp"}
     with pika.BlockingConnection(parameters):
-        wait_until(lambda: "py-amqp" in str(Api(other).get(path("vhosts", s.vhost, "connections"))))
         assert "Celery" in s.run("--from", "--prepare")["reconnect", s.vhost, "warning"]["detail"]
 
 
@@ -578,11 +578,53 @@ def test_stream_clients_that_rabbitmq_3_would_admit_again_are_refused(s, other):
     with (s.edited_answers(overview=as_version_3),
           StreamClient(other.port("n1", "stream"), login=False) as client):
         client.login(s.mover, "s3cret", s.vhost)
-        wait_until(lambda: any(c["user"] == s.mover and "stream" in c["protocol"].lower()
-                               for c in Api(other).get("connections")))
         done = s.call("--from", "--cutover")
         assert done.returncode == 65 and "stream client" in done.stdout + done.stderr
     assert s.served(other, ["amqp"])
+
+
+def without_details(answers):
+    """Takes from that many answers what RabbitMQ knows of a connection only from its statistics."""
+    counter = itertools.count()
+
+    def edit(listed):
+        is_early = next(counter) < answers
+        for connection in listed if isinstance(listed, list) else []:
+            if is_early:
+                connection.pop("protocol", None)
+                connection.pop("client_properties", None)
+            elif connection.get("protocol") == "AMQP 1-0":
+                connection["protocol"] = "AMQP 1.0"  # That is how RabbitMQ 3 spells it.
+    return edit
+
+
+def test_the_plan_waits_for_the_details_of_new_clients(s, other):
+    parameters = pika.URLParameters(s.url(other))
+    parameters.client_properties = {"product": "py-amqp"}
+    with pika.BlockingConnection(parameters), contextlib.ExitStack() as stack:
+        for name in ("mqtt", "amqp10"):
+            s.open_client(other, name, stack)
+        with s.edited_answers(overview=as_version_3, connections=without_details(12)):
+            plan = s.run("--from", "--cutover", "--dry-run")
+    assert "MQTT 5" in plan["conversion", s.vhost, "warning"]["detail"]
+    assert "Celery" in plan["reconnect", s.vhost, "warning"]["detail"]
+    assert sum("restart it" in row["detail"] for key, row in plan.items() if key[0] == "client") == 1
+
+
+def test_without_statistics_a_client_is_known_by_its_port(s, other):
+    def without_statistics(overview):
+        as_version_3(overview)
+        overview["disable_stats"] = True
+    with (s.edited_answers(overview=without_statistics, connections=without_details(math.inf)),
+          contextlib.ExitStack() as stack):
+        s.open_client(other, "amqp", stack)
+        assert ("conversion", s.vhost, "warning") not in s.run("--from", "--cutover", "--dry-run")
+        s.open_client(other, "mqtt", stack)
+        assert ("conversion", s.vhost, "warning") in s.run("--from", "--cutover", "--dry-run")
+        client = stack.enter_context(StreamClient(other.port("n1", "stream"), login=False))
+        client.login(s.mover, "s3cret", s.vhost)
+        done = s.call("--from", "--cutover")
+        assert done.returncode == 65 and "stream client" in done.stdout + done.stderr
 
 
 @pytest.mark.long

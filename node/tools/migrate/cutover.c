@@ -230,10 +230,11 @@ static json_t *check_losses(struct cutover *c)
 
 static json_t *make_plan(struct cutover *c)
 {
-    static cutover_step_fn *const always[] = {
-        cutover_check_links,       cutover_check_cluster_name, cutover_check_stream_clients,
-        cutover_check_permissions, cutover_check_source,       cutover_warn_of_celery,
-        cutover_warn_of_user_ids,  cutover_warn_of_reloads,    NULL};
+    static cutover_step_fn *const always[] = {cutover_check_links,          cutover_check_cluster_name,
+                                              cutover_await_client_details, cutover_check_stream_clients,
+                                              cutover_check_permissions,    cutover_check_source,
+                                              cutover_warn_of_celery,       cutover_warn_of_user_ids,
+                                              cutover_warn_of_reloads,      NULL};
     static cutover_step_fn *const of_messages[] = {cutover_foresee_closing, pass_messages,
                                                    cutover_check_room,      cutover_check_size,
                                                    cutover_report_clients,  NULL};

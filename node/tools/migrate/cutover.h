@@ -59,6 +59,7 @@ json_t *cutover_check_destination_is_unused(struct cutover *c);
 json_t *cutover_await_no_clients_in_warren(struct cutover *c);
 // These need the results of a pass.
 json_t *cutover_check_source(struct cutover *c);
+json_t *cutover_await_client_details(struct cutover *c);  // The checks of the clients need them.
 json_t *cutover_check_stream_clients(struct cutover *c);
 json_t *cutover_check_room(struct cutover *c);
 json_t *cutover_report_clients(struct cutover *c);  // Also what they lose, and the expected pause.

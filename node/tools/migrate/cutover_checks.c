@@ -163,6 +163,11 @@ json_t *cutover_check_destination_is_unused(struct cutover *c)
     return error ? error : check_no_clients(c, false);
 }
 
+json_t *cutover_await_client_details(struct cutover *c)
+{
+    return c->is_outward ? NULL : remote_clients_await_details(&c->remote);
+}
+
 // RabbitMQ 3 applies no connection limit to the stream protocol. So it keeps out only the users whose
 // permissions a cutover can remove.
 json_t *cutover_check_stream_clients(struct cutover *c)
@@ -179,7 +184,7 @@ json_t *cutover_check_stream_clients(struct cutover *c)
         const char *user = text_at(client, "user");
         const bool is_external =
             c->remote.has_login_plugin && !entry_with(c->remote.permissions, "user", user);
-        if (strcasestr(text_at(client, "protocol"), "stream") &&
+        if (strcasestr(remote_client_protocol(&c->remote, client), "stream") &&
             (is_external || strcmp(user, m->address.user) == 0)) {
             error = cli_error(EXIT_DATAERR,
                               "RabbitMQ 3 cannot keep out the stream client of the user '%s'. Stop it, or "
@@ -436,14 +441,15 @@ json_t *cutover_report_clients(struct cutover *c)
         if (!error && !c->is_outward) {
             error = remote_clients_check(&c->remote, e);
         }
-        const bool is_not_told =
-            !c->is_outward && is_version_3(c) && strcmp(text_at(e, "protocol"), "AMQP 1.0") == 0;
+        const char *protocol = c->is_outward ? text_at(e, "protocol") : remote_client_protocol(&c->remote, e);
+        const bool is_not_told = !c->is_outward && is_version_3(c) && strcmp(protocol, "AMQP 1.0") == 0;
         json_t *detail =
             json_sprintf("user '%s'%s", text_at(e, "user"),
                          is_not_told ? "; RabbitMQ 3 may not tell this AMQP 1.0 client, so restart it" : "");
         migration_report(m, "client", e, "close", PLAN_NO_COUNT, json_string_value(detail));
         json_decref(detail);
-        has_mqtt5 |= strstr(text_at(e, "protocol"), "MQTT 5") != NULL;
+        // The name of a listener is in lower case, and does not tell the version.
+        has_mqtt5 |= strstr(protocol, "MQTT 5") || strstr(protocol, "mqtt");
     }
     if (!c->is_outward && amqp10_is_stored_remotely(m)) {
         foresee_conversions(m);

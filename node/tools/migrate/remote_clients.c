@@ -8,6 +8,7 @@
 #include "node/tools/migrate/remote_clients.h"
 #include "node/base/minmax.h"
 #include "node/base/retry.h"
+#include "node/tools/ctl/interrupt.h"
 #include "node/tools/migrate/amqp10_wire.h"
 #include "node/tools/migrate/http.h"
 #include "node/tools/migrate/source.h"
@@ -17,6 +18,7 @@
 #include <stdlib.h>
 
 enum { LISTED_WITHIN_MS = 12000 };  // A new connection may be listed only with the next statistics.
+enum { DETAILS_POLL_MS = 250 };     // A list of all connections is much work for RabbitMQ.
 enum { ASKED_USERS_MAX = 100 };
 
 static bool is_from_socket(json_t *client, int fd)
@@ -154,6 +156,59 @@ json_t *remote_clients_list(struct remote_vhost *v, json_t **clients)
                      "%s does not list the AMQP connection of this command, or one for its streams, which "
                      "was closed or leads to another cluster",
                      v->address->http);
+}
+
+static bool has_details(json_t *client)
+{
+    return text_at(client, "protocol")[0] != '\0';
+}
+
+// Returns whether one of `clients` that is also in `first` still lacks them.
+static bool lacks_details(json_t *clients, json_t *first)
+{
+    for (size_t i = 0; i < json_array_size(clients); i++) {
+        json_t *client = json_array_get(clients, i);
+        if (!has_details(client) && entry_with(first, "name", text_at(client, "name"))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+json_t *remote_clients_await_details(struct remote_vhost *v)
+{
+    if (json_is_true(json_object_get(v->migration->overview, "disable_stats"))) {
+        return NULL;
+    }
+    const uint64_t deadline_ms = client_now_ms() + LISTED_WITHIN_MS;
+    json_t *first, *error = remote_clients_list(v, &first);
+    json_t *clients = json_incref(first);
+    while (!error && lacks_details(clients, first) && client_now_ms() < deadline_ms &&
+           !interrupt_is_pending()) {
+        client_pause_ms(DETAILS_POLL_MS);
+        json_decref(clients);
+        error = remote_clients_list(v, &clients);
+    }
+    json_decref(clients);
+    json_decref(first);
+    return error;
+}
+
+// The name of a connection ends with the address that it was made to.
+const char *remote_client_protocol(const struct remote_vhost *v, json_t *client)
+{
+    if (has_details(client)) {
+        return text_at(client, "protocol");
+    }
+    const char *port = strrchr(text_at(client, "name"), ':');
+    json_t *listeners = json_object_get(v->migration->overview, "listeners");
+    for (size_t i = 0; port && i < json_array_size(listeners); i++) {
+        json_t *listener = json_array_get(listeners, i);
+        if (number_at(listener, "port") == strtol(port + 1, NULL, 10)) {
+            return text_at(listener, "protocol");
+        }
+    }
+    return "";
 }
 
 json_t *remote_clients_check(struct remote_vhost *v, json_t *client)
