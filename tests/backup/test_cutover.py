@@ -2,7 +2,6 @@
 import contextlib
 import itertools
 import json
-import math
 import os
 import re
 import threading
@@ -611,20 +610,32 @@ def test_the_plan_waits_for_the_details_of_new_clients(s, other):
     assert sum("restart it" in row["detail"] for key, row in plan.items() if key[0] == "client") == 1
 
 
-def test_without_statistics_a_client_is_known_by_its_port(s, other):
+@pytest.mark.parametrize("version, setting", [
+    ("stand-in", ""),
+    pytest.param("3.13.7", "management.disable_stats", marks=pytest.mark.alone),
+    pytest.param("4.3", "management_agent.disable_metrics_collector", marks=pytest.mark.alone)])
+def test_a_cutover_that_has_no_statistics_for_its_checks_is_refused(warren, version, setting):
     def without_statistics(overview):
         as_version_3(overview)
+        del overview["listeners"]
         overview["disable_stats"] = True
-    with (s.edited_answers(overview=without_statistics, connections=without_details(math.inf)),
-          contextlib.ExitStack() as stack):
-        s.open_client(other, "amqp", stack)
-        assert ("conversion", s.vhost, "warning") not in s.run("--from", "--cutover", "--dry-run")
-        s.open_client(other, "mqtt", stack)
-        assert ("conversion", s.vhost, "warning") in s.run("--from", "--cutover", "--dry-run")
-        client = stack.enter_context(StreamClient(other.port("n1", "stream"), login=False))
-        client.login(s.mover, "s3cret", s.vhost)
-        done = s.call("--from", "--cutover")
-        assert done.returncode == 65 and "stream client" in done.stdout + done.stderr
+
+    def without_plugins(nodes):
+        for node in nodes:
+            del node["enabled_plugins"]
+    edits = {} if setting else {"overview": without_statistics, "nodes": without_plugins}
+    with (rabbitmq_cluster(version, 1, PLUGINS, f"{setting} = true\n") if setting else Cluster(1) as other,
+          Switch(other, warren) as s, s.edited_answers(**edits)):
+        s.fill(other, "q", "classic", range(3))
+        words = ["--from", "--cutover", "--amqp", f"amqp://127.0.0.1:{other.port('n1')}"]
+        plan = s.run(*words, "--skip-unsupported", code=65)
+        assert {("statistics", s.vhost, "lose"), ("retained", s.vhost, "warning")} <= set(plan)
+        if version != "4.3":
+            assert ("client", s.vhost, "unsupported") in s.run(*words, "--accept-loss", code=65)
+            words.append("--skip-unsupported")
+        assert s.served(other, ["amqp"])
+        s.run(*words, "--accept-loss")
+        assert s.numbers(warren, "q") == [0, 1, 2]
 
 
 @pytest.mark.long

@@ -235,9 +235,9 @@ static json_t *make_plan(struct cutover *c)
                                               cutover_check_permissions,    cutover_check_source,
                                               cutover_warn_of_celery,       cutover_warn_of_user_ids,
                                               cutover_warn_of_reloads,      NULL};
-    static cutover_step_fn *const of_messages[] = {cutover_foresee_closing, pass_messages,
-                                                   cutover_check_room,      cutover_check_size,
-                                                   cutover_report_clients,  NULL};
+    static cutover_step_fn *const of_messages[] = {
+        cutover_check_statistics, cutover_foresee_closing, pass_messages, cutover_check_room,
+        cutover_check_size,       cutover_report_clients,  NULL};
     json_t *error = pass_definitions(c, true);
     const bool can_count = c->is_outward || c->migration->address.held;
     if (!can_count || !c->migration->plan.origin) {

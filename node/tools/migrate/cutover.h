@@ -83,7 +83,7 @@ void cutover_add_early_counts(struct cutover *c);
 
 // cutover_losses.c. The first adds to the plan what closing the clients would lose. The way back calls the
 // second before and after it closes them.
-cutover_step_fn cutover_foresee_closing, cutover_count_drops;
+cutover_step_fn cutover_check_statistics, cutover_foresee_closing, cutover_count_drops;
 
 // cutover_trial.c. The first creates that vhost and opens `s` in it, which must be zeroed and keeps any
 // failure. Unless `pattern` is NULL, our user is granted only the names that match it.

@@ -173,9 +173,7 @@ json_t *cutover_await_client_details(struct cutover *c)
 json_t *cutover_check_stream_clients(struct cutover *c)
 {
     struct migration *m = c->migration;
-    json_t *listeners = json_object_get(m->overview, "listeners");
-    if (!is_version_3(c) ||
-        !(entry_with(listeners, "protocol", "stream") || entry_with(listeners, "protocol", "stream/ssl"))) {
+    if (!is_version_3(c) || !migration_remote_may_listen(m, "stream")) {
         return NULL;
     }
     json_t *clients, *error = remote_clients_list(&c->remote, &clients);
@@ -184,7 +182,7 @@ json_t *cutover_check_stream_clients(struct cutover *c)
         const char *user = text_at(client, "user");
         const bool is_external =
             c->remote.has_login_plugin && !entry_with(c->remote.permissions, "user", user);
-        if (strcasestr(remote_client_protocol(&c->remote, client), "stream") &&
+        if (strcasestr(text_at(client, "protocol"), "stream") &&
             (is_external || strcmp(user, m->address.user) == 0)) {
             error = cli_error(EXIT_DATAERR,
                               "RabbitMQ 3 cannot keep out the stream client of the user '%s'. Stop it, or "
@@ -202,8 +200,10 @@ json_t *cutover_check_stream_clients(struct cutover *c)
         return NULL;
     }
     return cli_error(EXIT_DATAERR,
-                     "both brokers could serve stream clients. Disable rabbitmq_stream, or give "
-                     "--skip-unsupported if no such client has RabbitMQ's address");
+                     "both brokers could serve stream clients. %s, or give --skip-unsupported if no such "
+                     "client has RabbitMQ's address",
+                     migration_remote_has_statistics(m) ? "Disable rabbitmq_stream"
+                                                        : "Enable RabbitMQ's statistics");
 }
 
 // Nothing shows whether an application has the manual's line, so this cannot be a refusal.
@@ -441,15 +441,16 @@ json_t *cutover_report_clients(struct cutover *c)
         if (!error && !c->is_outward) {
             error = remote_clients_check(&c->remote, e);
         }
-        const char *protocol = c->is_outward ? text_at(e, "protocol") : remote_client_protocol(&c->remote, e);
+        const char *protocol = text_at(e, "protocol");
         const bool is_not_told = !c->is_outward && is_version_3(c) && strcmp(protocol, "AMQP 1.0") == 0;
         json_t *detail =
             json_sprintf("user '%s'%s", text_at(e, "user"),
                          is_not_told ? "; RabbitMQ 3 may not tell this AMQP 1.0 client, so restart it" : "");
         migration_report(m, "client", e, "close", PLAN_NO_COUNT, json_string_value(detail));
         json_decref(detail);
-        // The name of a listener is in lower case, and does not tell the version.
-        has_mqtt5 |= strstr(protocol, "MQTT 5") || strstr(protocol, "mqtt");
+        if (strstr(protocol, "MQTT 5") || (protocol[0] == '\0' && migration_remote_may_listen(m, "mqtt"))) {
+            has_mqtt5 = true;
+        }
     }
     if (!c->is_outward && amqp10_is_stored_remotely(m)) {
         foresee_conversions(m);

@@ -193,6 +193,25 @@ static json_t *await_statistics(struct cutover *c)
     return error;
 }
 
+json_t *cutover_check_statistics(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    if (c->is_outward || m->is_abort || migration_remote_has_statistics(m)) {
+        return NULL;
+    }
+    cutover_report(
+        c, "statistics", "lose",
+        "without them, no check sees what closing the clients discards, and the clients of external "
+        "users may stay connected");
+    if (losses_are_accepted(m)) {
+        return NULL;
+    }
+    return cli_error(EXIT_DATAERR,
+                     "RabbitMQ's statistics are disabled, so this could lose messages unnoticed. Remove "
+                     "management.disable_stats and management_agent.disable_metrics_collector from its "
+                     "configuration, or stop the vhost's clients and add " BALANCE_FLAG);
+}
+
 json_t *cutover_foresee_closing(struct cutover *c)
 {
     struct migration *m = c->migration;

@@ -79,6 +79,22 @@ long migration_remote_version(const struct migration *m)
     return 100 * major + (*rest == '.' ? (uint8_t)strtol(rest + 1, NULL, 10) : 0);
 }
 
+bool migration_remote_has_statistics(const struct migration *m)
+{
+    return !json_is_true(json_object_get(m->overview, "disable_stats"));
+}
+
+bool migration_remote_may_listen(const struct migration *m, const char *protocol)
+{
+    json_t *listeners = json_object_get(m->overview, "listeners");
+    for (size_t i = 0; i < json_array_size(listeners); i++) {
+        if (strstr(text_at(json_array_get(listeners, i), "protocol"), protocol)) {
+            return true;
+        }
+    }
+    return !listeners;
+}
+
 bool migration_remote_is_warren(const struct migration *m)
 {
     return strcmp(text_at(m->overview, "product_name"), "Warren") == 0;

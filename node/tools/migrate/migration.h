@@ -73,6 +73,10 @@ void migration_pause(struct migration *m, uint32_t ms);  // Queues do not expire
 // 100 times the major version of the other broker plus the minor one, or 0 if it does not say.
 long migration_remote_version(const struct migration *m);
 bool migration_remote_is_warren(const struct migration *m);
+// Without statistics, RabbitMQ shows no listeners, plugins or counts, and not all of its connections.
+bool migration_remote_has_statistics(const struct migration *m);
+// `protocol` is part of a listener's name, such as "mqtt". It is also true if the listeners are not shown.
+bool migration_remote_may_listen(const struct migration *m, const char *protocol);
 struct queue_limits migration_remote_limits(const struct migration *m, json_t *queue);
 // The delivery limit that an argument or a policy gives the other broker's queue. It is DELIVERY_LIMIT_UNSET
 // without either, and -1 if they lift the limit.

@@ -187,12 +187,8 @@ static void report_exclusive_queues(struct migration *m, const char *vhost)
 // RabbitMQ has no way to list retained messages, so every vhost of a source with MQTT may have some.
 static void report_retained_messages(struct migration *m)
 {
-    json_t *listeners = json_object_get(m->overview, "listeners"),
-           *vhosts = json_object_get(m->document, "vhosts");
-    bool has_mqtt = false;
-    for (size_t i = 0; i < json_array_size(listeners); i++) {
-        has_mqtt |= strstr(text_at(json_array_get(listeners, i), "protocol"), "mqtt") != NULL;
-    }
+    json_t *vhosts = json_object_get(m->document, "vhosts");
+    const bool has_mqtt = migration_remote_may_listen(m, "mqtt");
     for (size_t i = 0; has_mqtt && i < json_array_size(vhosts); i++) {
         const char *name = text_at(json_array_get(vhosts, i), "name");
         json_t *entry = json_pack("{s:s, s:s}", "vhost", name, "name", name);

@@ -104,10 +104,9 @@ json_t *remote_clients_survey(struct remote_vhost *v, json_t *overview)
                     strcmp(text_at(overview, "product_name"), "Warren") != 0;
     json_t *nodes, *error = http_get(v->address, "/api/nodes", &nodes);
     char *plugins = json_dumps(json_object_get(json_array_get(nodes, 0), "enabled_plugins"), 0);
-    v->has_login_plugin = plugins && strstr(plugins, "auth_backend");
-    const bool has_unknown_users = !plugins || v->has_login_plugin;
+    v->has_login_plugin = !plugins || strstr(plugins, "auth_backend");
     v->awaits_statistics =
-        v->lists_late && (has_unknown_users || json_array_size(permissions_of(v)) > ASKED_USERS_MAX);
+        v->lists_late && (v->has_login_plugin || json_array_size(permissions_of(v)) > ASKED_USERS_MAX);
     free(plugins);
     json_decref(nodes);
     return error;
@@ -177,7 +176,7 @@ static bool lacks_details(json_t *clients, json_t *first)
 
 json_t *remote_clients_await_details(struct remote_vhost *v)
 {
-    if (json_is_true(json_object_get(v->migration->overview, "disable_stats"))) {
+    if (!migration_remote_has_statistics(v->migration)) {
         return NULL;
     }
     const uint64_t deadline_ms = client_now_ms() + LISTED_WITHIN_MS;
@@ -192,23 +191,6 @@ json_t *remote_clients_await_details(struct remote_vhost *v)
     json_decref(clients);
     json_decref(first);
     return error;
-}
-
-// The name of a connection ends with the address that it was made to.
-const char *remote_client_protocol(const struct remote_vhost *v, json_t *client)
-{
-    if (has_details(client)) {
-        return text_at(client, "protocol");
-    }
-    const char *port = strrchr(text_at(client, "name"), ':');
-    json_t *listeners = json_object_get(v->migration->overview, "listeners");
-    for (size_t i = 0; port && i < json_array_size(listeners); i++) {
-        json_t *listener = json_array_get(listeners, i);
-        if (number_at(listener, "port") == strtol(port + 1, NULL, 10)) {
-            return text_at(listener, "protocol");
-        }
-    }
-    return "";
 }
 
 json_t *remote_clients_check(struct remote_vhost *v, json_t *client)

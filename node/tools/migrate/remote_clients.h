@@ -10,9 +10,6 @@ json_t *remote_clients_list(struct remote_vhost *v, json_t **clients);
 // A new connection has its protocol and properties only with the next statistics. This waits for those of
 // the connections that are listed now, and not for later ones, which may never stop coming.
 json_t *remote_clients_await_details(struct remote_vhost *v);
-// Gives a name such as "MQTT 5-0". Without statistics it gives that of the listener, such as "mqtt/ssl", or
-// "".
-const char *remote_client_protocol(const struct remote_vhost *v, json_t *client);
 json_t *remote_clients_check(struct remote_vhost *v, json_t *client);  // Fails if it could not be closed.
 // Closes them until none is listed. With `may_return`, it does not look for new ones.
 json_t *remote_clients_close(struct remote_vhost *v, bool may_return);

@@ -18,7 +18,8 @@ struct remote_vhost {
     const char *name;
     bool exists, is_limited;
     bool lists_late, awaits_statistics;  // See remote_clients.c.
-    bool has_login_plugin;               // It may authorise users who have no permission to remove.
+    // It may authorise users who have no permission to remove. It is assumed if the plugins are not shown.
+    bool has_login_plugin;
     // NULL if there is none. Its "permissions" and "parameters" are the definitions to be restored.
     // "tagged_user" has been lent the tag impersonator. "has_policy" is for remote_vhost_lift_delivery_limit.
     json_t *record;
