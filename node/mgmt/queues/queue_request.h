@@ -19,6 +19,6 @@ void mgmt_member_change(struct mgmt *mgmt, const struct broker_queue *q,
                         void *ctx);
 
 // transfer_leadership.c: moves the leader to the replica on `node`. `leader_node` is 0 if it is not known.
-// `done` may run inside the call.
+// `done` may run inside the call. For a type without a driver, RC_OK means only that the transfer has begun.
 void mgmt_transfer(struct mgmt *mgmt, const struct queue_target *target, uint32_t leader_node, uint32_t node,
                    queue_done_fn *done, void *ctx);

@@ -1,13 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // transfer_leadership. A driver moves its own leaders. For any other queue, the leader's node is asked to
-// hand over.
+// hand over. That node answers when it has begun, and may give up later, so the command then watches who
+// leads.
 #include "consensus/host/host_slow.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
+#include "node/base/units.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include "node/mgmt/queues/queue_request.h"
 #include <stdlib.h>
 
 enum { SEARCH_MS = 2000, NODE_TIMEOUT_MS = 5000 };
+enum { TAKEOVER_MS = 3000 };  // The leader may first wait a second for its dead letters.
 
 #define LEADS_ALREADY "the node leads the queue already"
 
@@ -47,13 +51,56 @@ void mgmt_transfer(struct mgmt *mgmt, const struct queue_target *target, uint32_
                                               .ctx = t});
 }
 
+struct takeover {
+    struct mgmt_request *request;
+    struct queue_target target;
+    uint32_t node;
+    uint64_t give_up_ns;
+    struct mgmt_timer timer;
+    struct retry retry;
+};
+
+static void find_leader(void *arg);
+
+static void on_leader(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    struct takeover *t = ctx;
+    struct mgmt *mgmt = t->request->mgmt;
+    if (rc == RC_OK && info->leader_node == t->node) {
+        mgmt_ok(t->request, NULL);
+    } else if (rc == RC_NOT_FOUND) {
+        mgmt_queue_done(t->request, rc, "the queue was deleted");
+    } else if (host_now(mgmt->config.host) < t->give_up_ns) {
+        mgmt_after(mgmt, retry_pause_ms(&t->retry, RETRY_SOON), find_leader, t, &t->timer);
+        return;
+    } else {
+        mgmt_error(t->request, EXIT_UNAVAILABLE,
+                   "Error: leadership was not transferred: %s has not taken over in time. See quorum_status",
+                   node_name_of(mgmt, t->node));
+    }
+    free(t);
+}
+
+static void find_leader(void *arg)
+{
+    struct takeover *t = arg;
+    queue_info_get(t->request->mgmt->queues, &t->target, SEARCH_MS, on_leader, t);
+}
+
 static void on_transferred(void *ctx, enum rc rc, const char *text)
 {
-    if (rc == RC_EXISTS) {
-        mgmt_ok(ctx, LEADS_ALREADY);
-    } else {
-        mgmt_queue_done(ctx, rc, text);
+    struct takeover *t = ctx;
+    if (rc == RC_OK && !queue_type_traits(t->target.type)->has_driver) {
+        t->give_up_ns = host_now(t->request->mgmt->config.host) + TAKEOVER_MS * NS_PER_MS;
+        find_leader(t);
+        return;
     }
+    if (rc == RC_EXISTS) {
+        mgmt_ok(t->request, LEADS_ALREADY);
+    } else {
+        mgmt_queue_done(t->request, rc, text);
+    }
+    free(t);
 }
 
 static void verb_transfer_leadership(struct mgmt_request *r)
@@ -79,7 +126,10 @@ static void verb_transfer_leadership(struct mgmt_request *r)
                    (int)n->name.len, (const char *)n->name.ptr);
         return;
     }
-    mgmt_transfer(r->mgmt, q->target, 0, n->node_id, on_transferred, r);
+    struct takeover *t = mem_alloc(sizeof(*t));
+    *t = (struct takeover){.request = r, .node = n->node_id};
+    queue_target_copy(&t->target, q->target);
+    mgmt_transfer(r->mgmt, q->target, 0, n->node_id, on_transferred, t);
 }
 
 static void on_local_transfer(void *ctx, const struct mgmt_replica *p)
@@ -106,7 +156,8 @@ static const struct mgmt_op ops[] = {
     {.name = "transfer_leadership",
      .run = verb_transfer_leadership,
      .usage = "QUEUE NODE",
-     .help = "Moves the leader of a quorum queue or stream to its replica on NODE.",
+     .help =
+         "Moves the leader of a quorum queue or stream to its replica on NODE, and waits until that leads.",
      .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE},
     {.name = "local_transfer", .run = verb_local_transfer, .usage = "GROUP NODE", .flags = MGMT_INTERNAL},
 };

@@ -2,6 +2,7 @@
 // Promises about leaders that hold only while nodes answer in time. On a busy machine a process test must
 // allow for the exceptions that the manual names. On the simulated clock there are none.
 // links: world
+#include "node/base/units.h"
 #include "tests/unit/node/protocol_fixture.h"
 
 enum { NODES = 3, QUEUES = 30, LETTERS = 20000 };
@@ -16,14 +17,21 @@ static void keep_answer(void *ctx, const json_t *answer)
     *(json_t **)ctx = answer ? json_deep_copy(answer) : json_null();
 }
 
-// Takes the request and gives the answer, which must be a success.
-static json_t *run(uint32_t node, json_t *request)
+// Takes the request and gives the answer.
+static json_t *ask(uint32_t node, json_t *request)
 {
     json_t *answer = NULL;
     world_command(fixture.world, node, request, keep_answer, &answer);
     while (!answer) {
         wait_ms(1);
     }
+    return answer;
+}
+
+// The same for a request that must succeed.
+static json_t *run(uint32_t node, json_t *request)
+{
+    json_t *answer = ask(node, request);
     const json_t *status = json_object_get(answer, "exit");
     ck_assert_msg(status && json_integer_value(status) == 0, "%s", json_dumps(answer, JSON_ENCODE_ANY));
     return answer;
@@ -128,6 +136,38 @@ START_TEST(a_transfer_that_ends_in_time_neither_loses_nor_doubles_a_letter)
 }
 END_TEST
 
+static const char *const replicated_types[] = {"quorum", "stream"};
+
+static json_t *transfer_request(uint32_t node)
+{
+    return world_request("transfer_leadership", "q", world_node_name(fixture.world, node), NULL);
+}
+
+START_TEST(the_new_node_leads_when_a_transfer_is_answered)
+{
+    amqp09_declare(peer_open_at(1, DIALECT_AMQP09, 0), "q", replicated_types[_i], 0);
+    for (uint32_t i = 1; i <= NODES * NODES; i++) {
+        wait_ms(1000);
+        const uint32_t to = i % NODES + 1;
+        json_decref(run((i - 1) / NODES + 1, transfer_request(to)));
+        ck_assert_uint_eq(world_queue_leader(fixture.world, "/", "q"), to);
+    }
+}
+END_TEST
+
+// The node has not yet been missed, so the leader begins to hand over.
+START_TEST(a_transfer_to_a_node_that_has_just_frozen_fails)
+{
+    amqp09_declare(peer_open_at(1, DIALECT_AMQP09, 0), "q", replicated_types[_i], 0);
+    wait_ms(1000);
+    ck_assert(world_inject(fixture.world, WORLD_PAUSE, 3, 0, 60000 * NS_PER_MS));
+    json_t *answer = ask(2, transfer_request(3));
+    ck_assert_int_ne(json_integer_value(json_object_get(answer, "exit")), 0);
+    json_decref(answer);
+    assert_leader("q", 1);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("leader changes");
@@ -136,5 +176,7 @@ int main(void)
     tcase_add_loop_test(tests, every_new_queue_is_led_by_the_node_that_declared_it, 1, NODES + 1);
     tcase_add_loop_test(tests, a_new_queue_is_led_without_an_election, 1, NODES + 1);
     tcase_add_test(tests, a_transfer_that_ends_in_time_neither_loses_nor_doubles_a_letter);
+    tcase_add_loop_test(tests, the_new_node_leads_when_a_transfer_is_answered, 0, 2);
+    tcase_add_loop_test(tests, a_transfer_to_a_node_that_has_just_frozen_fails, 0, 2);
     return suite_run("leader_changes", tests);
 }

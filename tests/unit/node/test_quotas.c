@@ -215,10 +215,19 @@ static void set_max_messages(uint32_t limit)
     run(world_request("set_quota", quota, NULL));
 }
 
-static void move_leader(void)
+static void expect_success(void *ctx, const json_t *answer)
+{
+    (void)ctx;
+    const json_t *status = json_object_get(answer, "exit");
+    ck_assert(status && json_integer_value(status) == 0);
+}
+
+// It does not wait for the answer, which comes only when the change is over.
+static void begin_to_move_leader(void)
 {
     const uint32_t next = world_queue_leader(fixture.world, "/", "q") % NODES + 1;
-    run(world_request("transfer_leadership", "q", world_node_name(fixture.world, next), NULL));
+    json_t *request = world_request("transfer_leadership", "q", world_node_name(fixture.world, next), NULL);
+    world_command(fixture.world, 1, request, expect_success, NULL);
 }
 
 START_TEST(a_raise_that_stays_below_the_use_unblocks_nobody_during_a_change_of_leader)
@@ -227,7 +236,7 @@ START_TEST(a_raise_that_stays_below_the_use_unblocks_nobody_during_a_change_of_l
     for (uint32_t limit = 10; limit < 70; limit++) {
         if (limit % 10 == 0) {
             wait_ms(1030);
-            move_leader();
+            begin_to_move_leader();
         }
         set_max_messages(limit);
         wait_ms(20);
@@ -245,7 +254,7 @@ START_TEST(a_raise_above_the_use_unblocks_every_node_during_a_change_of_leader)
         set_max_messages(100);
         wait_ms(1030);
         ck_assert(is_over(1) && is_over(2) && is_over(3));
-        move_leader();
+        begin_to_move_leader();
         wait_ms(i * UINT64_C(10));
         set_max_messages(105);
         wait_ms(1000);
