@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import re
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
@@ -797,6 +798,50 @@ def test_killing_the_command_at_each_step_loses_nothing(s, way, ending):
         trial.end()
         step += 1
     assert step > 10
+
+
+def after_lifting_the_limit():
+    """The change that follows the one which lets the command into the closed vhost."""
+    lifted = []
+    return lambda data: any(lifted) or lifted.append(re.search(rb'"value": ?-1}', data))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("limit", [None, 50, -1])
+@pytest.mark.parametrize("way", WAYS)
+def test_a_limit_that_was_left_lifted_does_not_pass_for_a_reopened_vhost(s, other, way, limit):
+    if limit:
+        put(other, "vhost-limits", s.vhost, "max-connections", value=limit)
+    before = s.access(other)
+    old, _ = begin(s, way)
+    s.fill(old, "q", "classic", range(3))
+    if way == "--from":
+        assert s.interrupt(lambda data: b"_messages" in data, kill, way, "--cutover")
+    assert s.interrupt(after_lifting_the_limit(), kill, way, "--cutover")
+    if way == "--from":
+        assert s.interrupt(lambda data: b" /api/" in data, kill, way, "--abort")
+        s.run(way, "--abort")
+    else:
+        with socket.socket() as unreachable:  # Warren reopens even so.
+            unreachable.bind(("127.0.0.1", 0))
+            assert s.call(way, "--abort", port=unreachable.getsockname()[1]).returncode != 0
+        assert s.served(old, ["amqp"])
+        s.run(way, "--cutover")
+    assert s.access(other) == before
+    assert sorted(set(s.numbers(other, "q"))) == [0, 1, 2]
+
+
+@pytest.mark.long
+def test_an_early_abort_that_is_killed_at_any_step_can_be_repeated(s, other):
+    s.fill(other, "q", "quorum", [])
+    before = s.access(other)
+    for step in itertools.count():
+        assert s.interrupt(lambda data: b"PUT /api/vhost-limits" in data, kill, "--from", "--cutover")
+        if s.interrupt(at_change(step), kill, "--from", "--abort") is None:
+            break
+        s.run("--from", "--abort")
+        assert (s.access(other), names(s, other, "operator-policies")) == (before, set()), step
+    assert step > 3
 
 
 @pytest.mark.alone

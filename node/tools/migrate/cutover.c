@@ -151,13 +151,17 @@ static json_t *read_remote(struct cutover *c)
     error = error ? error : remote_vhost_read(&c->remote);
     error = error ? error : remote_clients_survey(&c->remote, m->overview);
     const bool serves_here = !c->is_outward && c->state == VHOST_OPEN && c->epoch > 0;
-    if (error || cutover_is_moving(c) || !c->remote.record || c->remote.is_limited || serves_here) {
+    if (error || cutover_is_moving(c) || !c->remote.record || serves_here ||
+        remote_vhost_needs_record(&c->remote)) {
         return error;
     }
     // The run that made the record had changed nothing yet, or had restored everything.
+    if (!c->is_dry_run) {
+        return remote_vhost_drop_record(&c->remote);
+    }
     json_decref(c->remote.record);
     c->remote.record = NULL;
-    return c->is_dry_run ? NULL : remote_vhost_drop_record(&c->remote);
+    return NULL;
 }
 
 // A standby knows nothing of RabbitMQ, and could be promoted while that serves the vhost. One that starts

@@ -14,6 +14,7 @@
 #define POLICY_PATH "/api/operator-policies/%s/" POLICY_NAME
 #define LIMIT_PATH "/api/vhost-limits/%s/max-connections"
 
+enum { NO_LIMIT = -1 };
 enum { TAG_RETURN_MS = 5000 };  // A run that takes longer to return the tag has probably died.
 enum { SPREAD_MS = 2000 };      // The node that we connect to may learn of a change a little later.
 
@@ -326,13 +327,16 @@ json_t *remote_vhost_grant(struct remote_vhost *v, bool impersonates)
     return error;
 }
 
+static json_t *remove_policy(struct remote_vhost *v)
+{
+    return json_object_get(v->record, "has_policy") ? http_delete(v->address, POLICY_PATH, v->name) : NULL;
+}
+
 json_t *remote_vhost_withdraw(struct remote_vhost *v)
 {
     assert(v->record);
     json_t *error = take_tag_back(v);
-    if (!error && json_object_get(v->record, "has_policy")) {
-        error = http_delete(v->address, POLICY_PATH, v->name);
-    }
+    error = error ? error : remove_policy(v);
     return error ? error : http_delete(v->address, "/api/permissions/%s/%s", v->name, v->address->user);
 }
 
@@ -360,7 +364,7 @@ json_t *remote_vhost_lift_delivery_limit(struct remote_vhost *v)
 json_t *remote_vhost_enter(struct remote_vhost *v)
 {
     assert(v->record);
-    json_t *error = set_limit(v, -1);
+    json_t *error = set_limit(v, NO_LIMIT);
     if (error) {
         return error;
     }
@@ -380,7 +384,7 @@ json_t *remote_vhost_enter(struct remote_vhost *v)
 
 json_t *remote_vhost_admit(struct remote_vhost *v, bool (*dial)(void *ctx, const char *vhost), void *ctx)
 {
-    json_t *error = set_limit(v, -1);
+    json_t *error = set_limit(v, NO_LIMIT);
     const uint64_t deadline_ms = client_now_ms() + SPREAD_MS;
     for (struct retry retry = {0}; !error && !dial(ctx, v->name) && client_now_ms() < deadline_ms;) {
         client_pause_ms(retry_pause_ms(&retry, RETRY_SOON));
@@ -430,6 +434,35 @@ bool remote_vhost_is_closed(const struct remote_vhost *v)
     return !v->exists || (v->is_limited && json_array_size(v->permissions) == own);
 }
 
+// Any other difference from the record is an operator's, who has changed the open vhost since.
+bool remote_vhost_needs_record(const struct remote_vhost *v)
+{
+    if (v->is_limited || json_object_get(v->record, "tagged_user")) {
+        return true;
+    }
+    const bool may_be_lifted = number_at(v->limits, "max-connections") == NO_LIMIT;
+    json_t *limits = json_object_get(json_array_get(json_object_get(v->record, "parameters"), 0), "value");
+    if (may_be_lifted && !json_equal(limits, v->limits)) {
+        return true;
+    }
+    json_t *recorded = json_object_get(v->record, "permissions");
+    for (size_t i = 0; i < json_array_size(recorded); i++) {
+        const char *user = text_at(json_array_get(recorded, i), "user");
+        const bool may_be_removed = may_be_lifted || strcmp(user, v->address->user) == 0;
+        if (may_be_removed && !entry_with(v->permissions, "user", user)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static json_t *drop_record(struct remote_vhost *v)
+{
+    json_decref(v->record);
+    v->record = NULL;
+    return http_delete(v->address, RECORD_PATH, v->name);
+}
+
 // The limit goes last, so no client is admitted before all permissions are back.
 json_t *remote_vhost_reopen(struct remote_vhost *v)
 {
@@ -448,12 +481,11 @@ json_t *remote_vhost_reopen(struct remote_vhost *v)
     } else if (!error) {
         error = http_delete(v->address, "/api/parameters/vhost-limits/%s/limits", v->name);
     }
-    return error ? error : remote_vhost_drop_record(v);
+    return error ? error : drop_record(v);
 }
 
 json_t *remote_vhost_drop_record(struct remote_vhost *v)
 {
-    json_decref(v->record);
-    v->record = NULL;
-    return http_delete(v->address, RECORD_PATH, v->name);
+    json_t *error = remove_policy(v);
+    return error ? error : drop_record(v);
 }

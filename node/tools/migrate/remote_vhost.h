@@ -51,7 +51,9 @@ json_t *remote_vhost_close(struct remote_vhost *v);
 bool remote_vhost_is_closed(const struct remote_vhost *v);
 // Restores what was recorded, and deletes the record.
 json_t *remote_vhost_reopen(struct remote_vhost *v);
-json_t *remote_vhost_drop_record(struct remote_vhost *v);
+// By what was last read: a run has left a change of access that only the record can undo.
+bool remote_vhost_needs_record(const struct remote_vhost *v);
+json_t *remote_vhost_drop_record(struct remote_vhost *v);  // For one that is not needed.
 
 // If the entry is of a kind that the record holds, changes it in `record` and returns true.
 bool remote_vhost_amend(struct remote_vhost *v, enum definitions_section s, json_t *entry, bool is_deleted);
