@@ -18,7 +18,6 @@
 #include <stdlib.h>
 
 enum { LISTED_WITHIN_MS = 12000 };  // A new connection may be listed only with the next statistics.
-enum { DETAILS_POLL_MS = 250 };     // A list of all connections is much work for RabbitMQ.
 enum { ASKED_USERS_MAX = 100 };
 
 static bool is_from_socket(json_t *client, int fd)
@@ -182,9 +181,10 @@ json_t *remote_clients_await_details(struct remote_vhost *v)
     const uint64_t deadline_ms = client_now_ms() + LISTED_WITHIN_MS;
     json_t *first, *error = remote_clients_list(v, &first);
     json_t *clients = json_incref(first);
+    struct retry retry = {0};
     while (!error && lacks_details(clients, first) && client_now_ms() < deadline_ms &&
            !interrupt_is_pending()) {
-        client_pause_ms(DETAILS_POLL_MS);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_SOON));
         json_decref(clients);
         error = remote_clients_list(v, &clients);
     }
