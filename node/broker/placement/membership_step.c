@@ -87,7 +87,8 @@ static bool can_remove(struct broker *b, const struct queue *q, const struct con
 static void on_written(void *ctx, const struct meta_result *r)
 {
     struct change *c = ctx;
-    if (!change_come_back(c) || r->rc == RC_OK || r->rc == RC_CONFLICT) {
+    const bool is_node_forgotten = r->rc == RC_NOT_FOUND && r->failed_op > 0;  // See write_record_if_present.
+    if (!change_come_back(c) || r->rc == RC_OK || r->rc == RC_CONFLICT || is_node_forgotten) {
         return;  // Another's write: looked at afresh.
     }
     change_answer(c, r->rc == RC_NOT_FOUND ? RC_NOT_FOUND : RC_NO_QUORUM,
@@ -105,15 +106,25 @@ void queue_lost_command(const struct queue *q, uint32_t at, struct meta_command 
     draft_command(q, &d, m);
 }
 
-static enum step write_record(struct change *c, struct draft *d)
+// Unless `node` is NULL, the write takes effect only if the store still has that node's record as it is known here.
+static enum step write_record_if_present(struct change *c, struct draft *d, const struct broker_node *node)
 {
     struct broker *b = c->broker;
     struct meta_command m;
     draft_command(c->queue, d, &m);
+    if (node != NULL) {
+        const struct meta_path path = path_node(node->name);
+        meta_require(&m, &path, META_IF_VERSION, node->version);
+    }
     change_move(c, PLACE_ASKING, 0);
     metastore_submit(b->config.metastore, b->config.worker, &m, STORE_MS, on_written, c);
     meta_command_deinit(&m);
     return STEP_ASKED;
+}
+
+static enum step write_record(struct change *c, struct draft *d)
+{
+    return write_record_if_present(c, d, NULL);
 }
 
 // ---- proof -------------------------------------------------------------------------------------------------------
@@ -218,7 +229,10 @@ static enum step step_removed(struct change *c, struct group *g, const struct co
     } else if (is_lost) {
         draft_announce(&d, i, node_id, !queue_member_wants_vote(q, i));
     } else {
+        // The metadata here may be older than the queue's log. If the member was removed because its node is gone,
+        // its place must stay, so the store checks that the node is still there.
         draft_drop(&d, i);
+        return write_record_if_present(c, &d, broker_node_by_id(b, node_id));
     }
     return write_record(c, &d);
 }

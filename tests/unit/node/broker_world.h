@@ -43,6 +43,8 @@ static struct world {
     struct buf payload;
     uint64_t payload_version, ids_offset, next_id;
     enum meta_if delete_condition;
+    char required[64];  // The last name of the record whose version the latest command requires, or empty.
+    uint64_t required_version;
     char kept[64];  // The last name of what the latest put is kept while, and how.
     bool has_write;
     meta_done_fn *write_done;
@@ -324,6 +326,7 @@ void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *don
 void meta_command_init(struct meta_command *c)
 {
     *c = (struct meta_command){0};
+    world.required[0] = '\0';
 }
 void meta_command_deinit(struct meta_command *c)
 {
@@ -371,9 +374,11 @@ void metastore_submit(struct metastore *m, uint32_t worker, struct meta_command 
 void meta_require(struct meta_command *c, const struct meta_path *p, enum meta_if condition, uint64_t version)
 {
     (void)c;
-    (void)p;
-    (void)condition;
-    (void)version;
+    if (condition == META_IF_VERSION) {
+        const struct span name = p->names[p->depth - 1];
+        snprintf(world.required, sizeof(world.required), "%.*s", (int)name.len, (const char *)name.ptr);
+        world.required_version = version;
+    }
 }
 void meta_keep_while(struct meta_command *c, const struct meta_path *watched, bool on_children)
 {

@@ -15,6 +15,11 @@ static struct broker_config settings;
 static uint64_t index_now, version;
 static enum rc answered;
 static uint32_t answers;
+// A node's record that has changed in the store, which the broker has not been told yet. Version 0: it was deleted.
+static struct unseen_node {
+    const char *name;
+    uint64_t version;
+} unseen;
 
 static void tell(struct meta_path p, struct span payload, bool is_deleted, uint64_t record_version)
 {
@@ -41,6 +46,11 @@ static void tell_node(uint32_t name, uint32_t node_id, uint32_t former)
     warren__node_record__pack(&r, buf_extend(&payload, warren__node_record__get_packed_size(&r)));
     tell(path_node(span_str(names[name])), buf_span(&payload), false, 1);
     buf_deinit(&payload);
+}
+
+static inline void forget_node(uint32_t name)
+{
+    tell(path_node(span_str(names[name])), span_str(""), true, 1);
 }
 
 static void tell_queue(uint32_t founders)
@@ -78,6 +88,7 @@ static void setup(void)
     index_now = 0;
     version = 1;
     answers = 0;
+    unseen = (struct unseen_node){0};
     settings = (struct broker_config){.node_id = A,
                                       .worker_of = world_worker_of,
                                       .post = world_post,
@@ -118,6 +129,11 @@ static void store_answers(void)
     struct meta_result r = {.rc = world.is_store_lost                ? RC_NO_QUORUM
                                   : world.payload_version == version ? RC_OK
                                                                      : RC_CONFLICT};
+    if (r.rc == RC_OK && unseen.name && strcmp(world.required, unseen.name) == 0 &&
+        world.required_version != unseen.version) {
+        r.rc = unseen.version == 0 ? RC_NOT_FOUND : RC_CONFLICT;
+        r.failed_op = 1;
+    }
     if (r.rc == RC_OK) {
         if (world.ids_offset) {
             memcpy(world.payload.ptr + world.ids_offset, &world.next_id, 8);

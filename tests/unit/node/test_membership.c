@@ -196,6 +196,55 @@ START_TEST(what_a_former_leader_removed_leaves_the_record_too)
 }
 END_TEST
 
+// The former leader removed C's replica because its node was gone. The metadata here does not say so yet.
+static void lead_with_old_metadata(uint64_t stored_version)
+{
+    begin(3);
+    unseen = (struct unseen_node){.name = names[C], .version = stored_version};
+    world.config.count = 2;
+    world.config.index = 30;
+    broker_queue_led(b, world.owner);
+    pass(100);
+    unseen = (struct unseen_node){0};
+}
+
+START_TEST(a_leader_with_old_metadata_keeps_the_place_of_a_node_that_lost_its_disk)
+{
+    lead_with_old_metadata(2);
+    tell_node(C, 33, C);
+    pass(1000);
+    MEMBERS(A, B, 33);
+}
+END_TEST
+
+START_TEST(a_leader_with_old_metadata_keeps_the_place_of_a_forgotten_node)
+{
+    tell_node(D, D, 0);
+    lead_with_old_metadata(0);
+    forget_node(C);
+    pass(1000);
+    MEMBERS(A, B, D);
+}
+END_TEST
+
+START_TEST(a_request_outlasts_a_write_that_finds_a_node_forgotten)
+{
+    tell_node(D, D, 0);
+    world.is_not_planning = true;
+    begin(3);
+    unseen = (struct unseen_node){.name = names[C]};
+    world.config.count = 2;
+    world.config.index = 30;
+    ask_for(false, D, MEMBER_PROMOTABLE);
+    pass(100);
+    forget_node(C);
+    pass(1000);
+    ck_assert_uint_eq(answers, 1);
+    ck_assert_int_eq(answered, RC_OK);
+    MEMBERS(A, B, D);
+}
+END_TEST
+
 START_TEST(the_last_member_stays)
 {
     begin(1);
@@ -397,6 +446,9 @@ int main(void)
     tcase_add_test(t, one_change_at_a_time);
     tcase_add_test(t, a_removal_leaves_the_configuration_first_and_the_record_follows_when_it_is_proven);
     tcase_add_test(t, what_a_former_leader_removed_leaves_the_record_too);
+    tcase_add_test(t, a_leader_with_old_metadata_keeps_the_place_of_a_node_that_lost_its_disk);
+    tcase_add_test(t, a_leader_with_old_metadata_keeps_the_place_of_a_forgotten_node);
+    tcase_add_test(t, a_request_outlasts_a_write_that_finds_a_node_forgotten);
     tcase_add_test(t, the_last_member_stays);
     tcase_add_test(t, the_last_voter_stays_beside_a_learner);
     tcase_add_test(t, a_removal_that_would_leave_no_majority_is_refused);

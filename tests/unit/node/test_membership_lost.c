@@ -6,13 +6,6 @@
 #include "tests/unit/node/membership_fixture.h"
 #include "tests/unit/suite.h"
 
-// ---- helpers --------------------------------------------------------------------------------------------------
-
-static void forget_node(uint32_t name)
-{
-    tell(path_node(span_str(names[name])), span_str(""), true, 1);
-}
-
 // ---- nodes go ---------------------------------------------------------------------------------------------
 
 START_TEST(a_member_whose_node_lost_its_disk_is_made_anew_on_the_node_that_took_its_place)
