@@ -113,6 +113,9 @@ struct world {
 };
 
 // sim_stream_world.c
+void stream_world_init(struct world *w, uint64_t seed);  // `w` is zeroed.
+void stream_world_run_until(struct world *w, uint64_t end);
+void stream_world_deinit(struct world *w);
 uint64_t world_range(struct world *w, uint64_t low, uint64_t high);
 bool world_chance(struct world *w, uint64_t one_in);
 void world_after(struct world *w, uint64_t delay, struct world_node *node,

@@ -103,7 +103,7 @@ void world_drop_events(struct world_node *n)
     }
 }
 
-static void run_until(struct world *w, uint64_t end)
+void stream_world_run_until(struct world *w, uint64_t end)
 {
     while (w->violation[0] == '\0' && events_count(w) > 0 && event_at(w, 0)->at <= end) {
         const struct world_event e = pop_event(w);
@@ -132,6 +132,14 @@ static uint64_t mono_ns(void *ctx)
 static int64_t wall_ms(void *ctx)
 {
     return 1700000000000 + (int64_t)(((struct world *)ctx)->now / SIM_MS);
+}
+
+void stream_world_init(struct world *w, uint64_t seed)
+{
+    rng_seed(&w->rng, seed);
+    w->clock = (struct clock){.mono_ns = mono_ns, .wall_ms = wall_ms, .ctx = w};
+    w->now = SIM_S;
+    w->next_id = WORLD_FIRST_ID;
 }
 
 static void draw(struct world *w)
@@ -175,7 +183,7 @@ static void declare(struct world *w, struct world_stream *s)
     world_record_change(w, &(struct world_change){.stream = *s});
 }
 
-static void destroy(struct world *w)
+void stream_world_deinit(struct world *w)
 {
     for (uint32_t id = 1; id <= w->nodes_count; id++) {
         if (w->nodes[id].is_up) {
@@ -206,18 +214,18 @@ static void run(struct world *w)
     for (uint32_t id = 1; id <= w->nodes_count; id++) {
         world_node_start(&w->nodes[id]);
     }
-    run_until(w, w->now + SIM_S);
+    stream_world_run_until(w, w->now + SIM_S);
     for (uint32_t i = 0; i < w->streams_count; i++) {
         declare(w, &w->streams[i]);
     }
     world_clients_start(w);
     world_faults_start(w);
-    run_until(w, w->now + STORM_NS);
+    stream_world_run_until(w, w->now + STORM_NS);
     w->is_calm = true;
     world_heal(w);
     const uint64_t deadline = w->now + CALM_NS;
     while (w->violation[0] == '\0' && !world_clients_are_settled(w)) {
-        run_until(w, w->now + 200 * SIM_MS);
+        stream_world_run_until(w, w->now + 200 * SIM_MS);
         if (w->now > deadline) {
             world_fail(w, "the streams have not settled long after the last fault");
         }
@@ -228,10 +236,7 @@ bool sim_stream_run(uint64_t seed, bool is_garbled, bool is_verbose, struct sim_
                     uint64_t *trace, char *violation, size_t violation_size)
 {
     struct world *w = mem_zalloc(sizeof(*w));
-    rng_seed(&w->rng, seed);
-    w->clock = (struct clock){.mono_ns = mono_ns, .wall_ms = wall_ms, .ctx = w};
-    w->now = SIM_S;
-    w->next_id = WORLD_FIRST_ID;
+    stream_world_init(w, seed);
     w->is_verbose = is_verbose;
     w->is_garbled = is_garbled;
     run(w);
@@ -239,7 +244,7 @@ bool sim_stream_run(uint64_t seed, bool is_garbled, bool is_verbose, struct sim_
     snprintf(violation, violation_size, "%s", w->violation);
     *trace = w->trace;
     const struct sim_counters counters = w->counters;
-    destroy(w);
+    stream_world_deinit(w);
     w->counters.crashes = counters.crashes;
     w->counters.violations = !is_ok;
     sim_counters_add(total, &w->counters);

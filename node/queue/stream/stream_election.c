@@ -3,7 +3,8 @@
 //
 // 1. Voters that cannot reach the leader complain to each other. Once a majority does, one of them writes a
 //    grant for the next epoch without a leader. A single voter with a bad link therefore deposes nobody.
-//    Voters with a working disk also complain about a leader whose disk has stalled.
+//    Voters with a working disk also complain about a leader whose disk has stalled, once they can help
+//    to elect another.
 // 2. That grant fences every replica that sees it. The voters report their logs to each other, and the one
 //    that leader_choice_judge picks writes itself into the grant.
 #include "consensus/leader_choice.h"
@@ -17,6 +18,7 @@
 #define PREFERRED_NS (800 * NS_PER_MS)        // The same, if that voter was asked for as the leader.
 #define FIRST_CHOICE_NS (1000 * NS_PER_MS)    // After this, a voter acts although another one should have.
 #define STALLED_CHOICE_NS (3000 * NS_PER_MS)  // A voter with a stalled disk leaves the others this long.
+#define UNFED_NS (3000 * NS_PER_MS)           // An incomplete voter waits this long for the next chunk.
 #define WARN_NS (5000 * NS_PER_MS)
 
 // The last that one voter has said. It is kept by node, because it may belong to a grant that has not
@@ -32,7 +34,8 @@ struct stream_election {
     uint64_t epoch;  // With `is_fenced`, the step that the times below belong to; 0 before any.
     bool is_fenced, has_warned;
     uint64_t began_ns, repeat_at_ns;
-    uint64_t heard_ns;  // When a voice was last heard.
+    uint64_t heard_ns;           // When a voice was last heard.
+    uint64_t fed_index, fed_ns;  // The end of this replica's log, and when that last moved in this step.
     uint32_t voices_count;
     struct voice voices[LIMIT_VOTERS];
 };
@@ -141,6 +144,21 @@ void election_receive(struct stream_replica *r, const struct stream_packet *p, u
 
 // ---- deposing ----
 
+// The report of an incomplete voter proves nothing, so the election could end with the same stalled leader,
+// again and again. Such a voter therefore catches up first, as long as the leader keeps feeding it.
+static bool is_catching_up(struct stream_replica *r, struct stream_election *e)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    if (e->is_fenced || log->is_complete || !stream_node(r->service, r->stream->grant.leader_node).is_alive) {
+        return false;
+    }
+    if (log->last.index != e->fed_index) {
+        e->fed_index = log->last.index;
+        e->fed_ns = r->service->now_ns;
+    }
+    return r->service->now_ns < e->fed_ns + UNFED_NS;
+}
+
 static void depose(struct stream_replica *r, struct stream_election *e)
 {
     const struct stream_grant *g = &r->stream->grant;
@@ -148,6 +166,8 @@ static void depose(struct stream_replica *r, struct stream_election *e)
     assert(e->epoch == g->epoch);
     const uint64_t now = r->service->now_ns;
     const uint32_t own = r->service->config.node_id;
+    // A retired voter cannot help to elect a successor, and a running leader is about to remove it.
+    const bool counts_retired = !stream_node(r->service, g->leader_node).is_alive;
     uint32_t voters = 0, against = 0;
     bool is_first = true;
     for (uint32_t i = 0; i < g->members_count; i++) {
@@ -156,8 +176,8 @@ static void depose(struct stream_replica *r, struct stream_election *e)
         const bool complains =
             voice->complaint_epoch == g->epoch && now < voice->complaint_at_ns + COMPLAINT_VALID_NS;
         voters += g->members[i].is_voter;
-        against +=
-            g->members[i].is_voter && (node == own || complains || stream_node(r->service, node).is_retired);
+        const bool is_gone = counts_retired && stream_node(r->service, node).is_retired;
+        against += g->members[i].is_voter && (node == own || complains || is_gone);
         is_first &= !complains || node > own;
     }
     if (against > voters / 2 && (is_first || now >= e->began_ns + REPEAT_NS)) {
@@ -326,7 +346,11 @@ void election_run(struct stream_replica *r)
         e->epoch = g->epoch;
         e->is_fenced = g->leader_node == 0;
         e->has_warned = false;
-        e->began_ns = e->repeat_at_ns = now;
+        e->began_ns = e->repeat_at_ns = e->fed_ns = now;
+    }
+    if (is_catching_up(r, e)) {
+        replica_wake_at(r, e->fed_ns + UNFED_NS);
+        return;
     }
     if (now >= e->repeat_at_ns) {
         e->repeat_at_ns = now + REPEAT_NS;
