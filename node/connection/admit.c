@@ -50,7 +50,7 @@ static void pause_for(struct connection *c, enum offer_reason reason)
 static void note_result(struct connection *c, const struct offer_result *result)
 {
     pause_for(c, result->reason);
-    if (result->paid_bytes > 0) {
+    if (result->paid.bytes > 0) {
         c->hangup_checks = CONNECTION_MOVED;
     }
 }
@@ -87,9 +87,9 @@ bool connection_may_publish(struct connection *c, const struct publisher *p)
     return reason == OFFER_NO_REASON;
 }
 
-void connection_refund(const struct connection *c, uint64_t messages, uint64_t bytes)
+void connection_refund(const struct connection *c, uint64_t messages, const struct rate_payment *paid)
 {
-    admission_refund(c->session->service, c->session->vhost_name, c->session->user_name, messages, bytes);
+    admission_refund(c->session->service, c->session->vhost_name, c->session->user_name, messages, paid);
 }
 
 void connection_cancel_admission(struct connection *c)

@@ -44,6 +44,6 @@ static inline bool connection_has_rates(const struct connection *c)
 }
 
 // Gives back what an offer has paid for messages that are not published after all.
-void connection_refund(const struct connection *c, uint64_t messages, uint64_t bytes);
+void connection_refund(const struct connection *c, uint64_t messages, const struct rate_payment *paid);
 // Ends such a pause of a connection that takes no more publishes, so that the peer's goodbye can be read.
 void connection_cancel_admission(struct connection *c);

@@ -10,6 +10,7 @@
 // Thread: the worker's. No callback runs inside a call.
 #pragma once
 #include "node/broker/policies/quotas.h"
+#include "node/session/rate_payment.h"
 #include "node/session/rate_queue.h"
 #include "node/session/session.h"
 
@@ -103,16 +104,19 @@ bool admission_has_rates(const struct admission_gate *a);
 // Charges the rates for what is about to be stored. If it returns false, `resume` is called when it is the
 // publisher's turn, and the same call then succeeds.
 MUST_USE bool admission_pay(struct admission_gate *a, uint64_t messages, uint64_t bytes,
-                            void (*resume)(void *ctx), void *ctx);
+                            struct rate_payment *out, void (*resume)(void *ctx), void *ctx);
 // Gives back a payment for what has not been stored. publisher_note_payment has that done for a message.
 void admission_refund(struct session_service *s, struct span vhost, struct span user, uint64_t messages,
-                      uint64_t bytes);
+                      const struct rate_payment *paid);
+// Takes the first message, of that size, out of a payment for several. `a` may be NULL.
+struct rate_payment admission_split_payment(const struct admission_gate *a, struct rate_payment *paid,
+                                            uint64_t bytes);
 // Counts what has been published without asking. Later publishes wait for it.
 void admission_charge(struct admission_gate *a, uint64_t messages, uint64_t bytes);
 // The same for a publisher that cannot ask first, and pauses while admission_is_throttled instead. `resume`
 // is called when that ends.
 void admission_charge_and_wait(struct admission_gate *a, uint64_t messages, uint64_t bytes,
-                               void (*resume)(void *ctx), void *ctx);
+                               struct rate_payment *out, void (*resume)(void *ctx), void *ctx);
 // The client has hung up. What it has sent still gets its turns, but connected clients come first.
 void admission_note_hangup(struct admission_gate *a);
 // A planned stop has begun to close the gate's session. The rates no longer delay what has been read from it,

@@ -34,8 +34,9 @@ struct admission_gate {
     enum admission_step payment;
     uint64_t amounts[RATE_UNITS], payment_since_ns;
     struct rate_waiter waiter;
-    struct rate_cost paid[QUOTA_OWNERS];  // At the steps that it has passed.
-    uint64_t share_ns[QUOTA_OWNERS];      // What it may still take out of turn.
+    struct rate_cost paid[QUOTA_OWNERS];   // At the steps that it has passed.
+    struct rate_mark marks[QUOTA_OWNERS];  // From before those payments.
+    uint64_t share_ns[QUOTA_OWNERS];       // What it may still take out of turn.
 
     void (*resume)(void *ctx);
     void *ctx;

@@ -201,7 +201,7 @@ static bool pay_or_queue(struct admission_gate *a, enum quota_owner owner, uint6
         poll_by(&rule->waits, now, now);
     }
     const bool has_turn = longest_ns(cost) < a->share_ns[owner] || !rate_queue_is_contended(queue, now);
-    if (has_turn && rate_queue_try(queue, &cost, now)) {
+    if (has_turn && rate_queue_try(queue, &cost, &a->marks[owner], now)) {
         use_share(a, owner, cost);
         a->paid[owner] = cost;
         return true;
@@ -238,20 +238,33 @@ static void end_payment(struct admission_gate *a, bool is_used)
         if (is_used) {
             count_published(a->rules[owner], a->amounts, false);
         } else if (longest_ns(a->paid[owner]) > 0) {
-            rate_queue_refund(&a->rules[owner]->meter->queue, &a->paid[owner]);
+            rate_queue_refund(&a->rules[owner]->meter->queue, &a->paid[owner], &a->marks[owner], now_of(a));
         }
         a->paid[owner] = (struct rate_cost){0};
+        a->marks[owner] = (struct rate_mark){0};
     }
     a->payment = ADMISSION_IDLE;
 }
 
-bool admission_pay(struct admission_gate *a, uint64_t messages, uint64_t bytes, void (*resume)(void *ctx),
-                   void *ctx)
+static void charge_at_once(struct admission_gate *a, uint64_t messages, uint64_t bytes,
+                           struct rate_payment *out)
+{
+    *out = (struct rate_payment){.bytes = bytes};
+    for (enum quota_owner owner = 0; owner < QUOTA_OWNERS; owner++) {
+        if (has_rates(a->rules[owner])) {
+            out->marks[owner] = rate_queue_mark(&a->rules[owner]->meter->queue);
+        }
+    }
+    admission_charge(a, messages, bytes);
+}
+
+bool admission_pay(struct admission_gate *a, uint64_t messages, uint64_t bytes, struct rate_payment *out,
+                   void (*resume)(void *ctx), void *ctx)
 {
     a->resume = resume;
     a->ctx = ctx;
     if (a->is_stopping) {
-        admission_charge(a, messages, bytes);
+        charge_at_once(a, messages, bytes, out);
         return true;
     }
     const bool is_same = a->amounts[RATE_MESSAGES] == messages && a->amounts[RATE_BYTES] == bytes;
@@ -264,6 +277,8 @@ bool admission_pay(struct admission_gate *a, uint64_t messages, uint64_t bytes, 
         advance_payment(a, now_of(a));
     }
     if (a->payment == ADMISSION_PASSED) {
+        out->bytes = bytes;
+        memcpy(out->marks, a->marks, sizeof(out->marks));
         end_payment(a, true);
     }
     return a->payment == ADMISSION_IDLE;
@@ -274,6 +289,7 @@ static void on_granted(struct admission_gate *a, uint64_t now)
 {
     const enum quota_owner owner = owner_at(a->payment);
     a->paid[owner] = a->waiter.cost;
+    a->marks[owner] = a->waiter.mark;
     a->share_ns[owner] += (now - a->payment_since_ns) / a->waiter.rivals;
     use_share(a, owner, a->waiter.cost);
     a->share_ns[owner] = min_u64(a->share_ns[owner], RATE_CONTENDED_NS);
@@ -316,19 +332,37 @@ uint64_t admission_wait_ms(const struct admission_gate *a)
 // ---- afterwards ----
 
 void admission_refund(struct session_service *s, struct span vhost, struct span user, uint64_t messages,
-                      uint64_t bytes)
+                      const struct rate_payment *paid)
 {
-    const uint64_t amounts[RATE_UNITS] = {[RATE_MESSAGES] = messages, [RATE_BYTES] = bytes};
+    const uint64_t amounts[RATE_UNITS] = {[RATE_MESSAGES] = messages, [RATE_BYTES] = paid->bytes};
     const uint64_t now = clock_mono_ns(s->config.clock);
     for (enum quota_owner owner = 0; owner < QUOTA_OWNERS; owner++) {
         struct quota_rule *rule = session_service_quota_rule(s, owner, owner == QUOTA_OF_USER ? user : vhost);
         if (has_rates(rule)) {
             const struct rate_cost cost = cost_of(rule, amounts);
-            rate_queue_refund(&rule->meter->queue, &cost);
+            rate_queue_refund(&rule->meter->queue, &cost, &paid->marks[owner], now);
             count_published(rule, amounts, true);
             poll_by(&rule->waits, now, now);
         }
     }
+}
+
+struct rate_payment admission_split_payment(const struct admission_gate *a, struct rate_payment *paid,
+                                            uint64_t bytes)
+{
+    struct rate_payment first = *paid;
+    first.bytes = min_u64(bytes, paid->bytes);
+    paid->bytes -= first.bytes;
+    const uint64_t amounts[RATE_UNITS] = {[RATE_MESSAGES] = 1, [RATE_BYTES] = first.bytes};
+    for (enum quota_owner owner = 0; a && owner < QUOTA_OWNERS; owner++) {
+        if (has_rates(a->rules[owner])) {
+            const struct rate_cost cost = cost_of(a->rules[owner], amounts);
+            for (enum rate_unit unit = 0; unit < RATE_UNITS; unit++) {
+                paid->marks[owner].taken_ns[unit] += cost.ns[unit];
+            }
+        }
+    }
+    return first;
 }
 
 void admission_charge(struct admission_gate *a, uint64_t messages, uint64_t bytes)
@@ -347,13 +381,14 @@ void admission_charge(struct admission_gate *a, uint64_t messages, uint64_t byte
 
 // It queues for nothing, which it gets once the debt is paid and those before it have had their turns.
 void admission_charge_and_wait(struct admission_gate *a, uint64_t messages, uint64_t bytes,
-                               void (*resume)(void *ctx), void *ctx)
+                               struct rate_payment *out, void (*resume)(void *ctx), void *ctx)
 {
-    admission_charge(a, messages, bytes);
+    charge_at_once(a, messages, bytes, out);
     if (a->payment == ADMISSION_PASSED) {
         end_payment(a, false);
     }
-    (void)!admission_pay(a, 0, 0, resume, ctx);  // The caller asks admission_is_throttled.
+    struct rate_payment nothing;
+    (void)!admission_pay(a, 0, 0, &nothing, resume, ctx);  // The caller asks admission_is_throttled.
 }
 
 // ---- leaving ----
@@ -383,7 +418,7 @@ void admission_leave_rates(struct admission_gate *a)
     }
     a->intake = ADMISSION_IDLE;
     if (admission_step_waits(a->payment)) {
-        rate_queue_leave(&a->rules[owner_at(a->payment)]->meter->queue, &a->waiter);
+        rate_queue_leave(&a->rules[owner_at(a->payment)]->meter->queue, &a->waiter, now_of(a));
         end_payment_wait(a, now_of(a));
     }
     end_payment(a, false);

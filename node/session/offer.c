@@ -31,22 +31,22 @@ enum offer_reason publisher_obstacle(const struct publisher *p)
     return obstacle(p->service, publisher_is_full(p));
 }
 
-static enum offer_reason check_quotas(const struct sender *s, const struct offer *o, uint64_t *paid_bytes)
+static enum offer_reason check_quotas(const struct sender *s, const struct offer *o,
+                                      struct rate_payment *paid)
 {
     struct admission_gate *a = s->quotas;
     if ((o->can_be_refused && admission_refuses(a)) || (o->cannot_be_blocked && admission_is_held(a))) {
         admission_count_refused(a, s->count);
         return OFFER_OVER_QUOTA;
     }
-    if (o->is_paid || !admission_has_rates(a)) {
+    if (o->paid || !admission_has_rates(a)) {
         return OFFER_NO_REASON;
     }
     if (o->cannot_wait) {
-        admission_charge_and_wait(a, s->count, o->bytes, o->resume, o->resume_ctx);
-    } else if (!admission_pay(a, s->count, o->bytes, o->resume, o->resume_ctx)) {
+        admission_charge_and_wait(a, s->count, o->bytes, paid, o->resume, o->resume_ctx);
+    } else if (!admission_pay(a, s->count, o->bytes, paid, o->resume, o->resume_ctx)) {
         return OFFER_RATE;
     }
-    *paid_bytes = o->bytes;
     return OFFER_NO_REASON;
 }
 
@@ -62,12 +62,13 @@ static enum offer_reason check(const struct sender *s, const struct offer *o, st
             return status == PUBLISH_NO_EXCHANGE ? OFFER_NO_EXCHANGE : OFFER_NOT_ALLOWED;
         }
     }
-    return s->quotas ? check_quotas(s, o, &out->paid_bytes) : OFFER_NO_REASON;
+    return s->quotas ? check_quotas(s, o, &out->paid) : OFFER_NO_REASON;
 }
 
 static enum offer_answer decide(const struct sender *s, const struct offer *o, struct offer_result *out)
 {
-    out->number = out->paid_bytes = 0;
+    out->number = 0;
+    out->paid = (struct rate_payment){0};
     out->reason = check(s, o, out);
     if (out->reason == OFFER_NO_REASON) {
         return OFFER_SENT;
@@ -98,7 +99,7 @@ enum offer_answer publisher_offer(struct publisher *p, const struct offer *o, st
     }
     struct queue_publish *m = &o->message->message;
     struct block *block = o->give_body && out->route.count > 0 ? o->give_body(p->config.ctx, m) : NULL;
-    p->paid_bytes = o->is_paid ? o->bytes : out->paid_bytes;
+    p->paid = o->paid ? *o->paid : out->paid;
     out->number = publisher_send(p, &out->route, m, block);
     block_release(block);
     return OFFER_SENT;

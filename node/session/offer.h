@@ -42,11 +42,11 @@ struct offer {
     struct admission_gate *quotas;  // Of a publisher without a session. May be NULL.
     // The caller stops its sender before a message begins, so checks 1 and 2 are behind this one.
     bool is_taken_in;
-    bool is_paid;      // An earlier offer of this message has been charged to the rates.
     bool cannot_wait;  // The rates are charged at once, and the caller pauses while admission_is_throttled.
-    // The caller has to store it first, as in a transaction. It then passes `paid_bytes` on to
-    // publisher_note_payment and calls publisher_send, or it refunds them.
+    // The caller has to store it first, as in a transaction. It then passes `paid` on to
+    // publisher_note_payment and calls publisher_send, or it refunds it.
     bool is_kept;
+    const struct rate_payment *paid;  // By an earlier offer of this message, or NULL.
     void (*resume)(void *ctx);
     void *resume_ctx;
     // May be NULL. It is called with the publisher's ctx when the message is certain to go to a queue, and
@@ -58,7 +58,7 @@ struct offer_result {
     enum offer_reason reason;
     struct publisher_route route;  // This and the next two are set with OFFER_SENT.
     uint64_t number;               // As `confirmed` will report it, or 0.
-    uint64_t paid_bytes;           // What this call has charged to the rates.
+    struct rate_payment paid;      // What this call has charged to the rates.
     struct session_error error;
 };
 

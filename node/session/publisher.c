@@ -195,7 +195,7 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
     if (immediate < route->count) {
         buf_deinit(&properties);
     }
-    if (p->paid_bytes > 0) {
+    if (p->paid.bytes > 0) {
         publisher_track_payment(p, route);
     }
     if (route->count == 0) {

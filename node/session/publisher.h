@@ -10,6 +10,7 @@
 #pragma once
 #include "node/base/metrics.h"
 #include "node/broker/queues.h"
+#include "node/session/rate_payment.h"
 #include "node/session/session.h"
 
 struct publisher;
@@ -66,9 +67,9 @@ struct publish_result {
 // number is used and `error` is filled in. A full publisher still accepts messages; its owner should pause.
 MUST_USE enum publish_status publisher_publish(struct publisher *p, const struct publication *m,
                                                struct publish_result *result, struct session_error *error);
-// The message that is sent next has been charged to the rates with this size (admission.h), and is refunded
-// if nobody takes it. 0 takes that back.
-void publisher_note_payment(struct publisher *p, uint64_t bytes);
+// The message that is sent next has been charged to the rates (admission.h), and is refunded if nobody takes
+// it. A payment of 0 bytes takes that back.
+void publisher_note_payment(struct publisher *p, struct rate_payment paid);
 // Takes the next number for a message that the quota of the session's vhost refuses (admission_refuses), and
 // has `confirmed` report it as rejected.
 uint64_t publisher_refuse(struct publisher *p);

@@ -22,8 +22,8 @@ struct publisher {
     struct history_vhost *history;  // Held once `has_published` is set.
     bool is_sharing;  // Its routes lead over the worker's sessions (publisher_shared.h). It never ends.
     struct shared_sender sender;
-    uint64_t paid_bytes;  // See publisher_note_payment.
-    uint32_t own_copies;  // Publishes without an outcome in its own sessions.
+    struct rate_payment paid;  // See publisher_note_payment.
+    uint32_t own_copies;       // Publishes without an outcome in its own sessions.
     // It counts as a flood until then, or 0. The time is renewed after so many further bytes.
     uint64_t flood_until, flood_bytes_left;
 
@@ -77,9 +77,9 @@ void publisher_queues_turn(struct session_service *s);
 extern const struct publisher_extension publisher_plain;
 
 // publisher_refund.c
-void publisher_refund(const struct publisher *p, uint64_t bytes);
-// Clears `paid_bytes`. Returns what is to be refunded if no queue of the route stores the message.
-uint64_t publisher_take_payment(struct publisher *p, const struct publisher_route *route);
+void publisher_refund(const struct publisher *p, const struct rate_payment *paid);
+// Clears `paid`. Returns what is to be refunded if no queue of the route stores the message.
+struct rate_payment publisher_take_payment(struct publisher *p, const struct publisher_route *route);
 // Takes the payment of a message that has just been handed to the publisher's own sessions.
 void publisher_track_payment(struct publisher *p, const struct publisher_route *route);
 // The publishes up to that sequence number have an outcome.

@@ -7,7 +7,7 @@
 
 // A paid message on a publisher's own sessions.
 struct payment {
-    uint64_t bytes;
+    struct rate_payment paid;
     uint32_t open;  // Copies without an outcome.
     bool may_be_stored;
 };
@@ -17,31 +17,31 @@ struct paid_copy {
     struct payment *payment;
 };
 
-void publisher_note_payment(struct publisher *p, uint64_t bytes)
+void publisher_note_payment(struct publisher *p, struct rate_payment paid)
 {
-    p->paid_bytes = bytes;
+    p->paid = paid;
 }
 
-void publisher_refund(const struct publisher *p, uint64_t bytes)
+void publisher_refund(const struct publisher *p, const struct rate_payment *paid)
 {
-    admission_refund(p->service, p->config.vhost, p->config.user.name, 1, bytes);
+    admission_refund(p->service, p->config.vhost, p->config.user.name, 1, paid);
 }
 
-uint64_t publisher_take_payment(struct publisher *p, const struct publisher_route *route)
+struct rate_payment publisher_take_payment(struct publisher *p, const struct publisher_route *route)
 {
-    const uint64_t bytes = p->paid_bytes;
-    p->paid_bytes = 0;
-    return publisher_route_destinations(route) == route->count ? bytes : 0;
+    const struct rate_payment paid = p->paid;
+    p->paid.bytes = 0;
+    return publisher_route_destinations(route) == route->count ? paid : (struct rate_payment){0};
 }
 
 void publisher_track_payment(struct publisher *p, const struct publisher_route *route)
 {
-    const uint64_t bytes = publisher_take_payment(p, route);
-    if (bytes == 0) {
+    const struct rate_payment paid = publisher_take_payment(p, route);
+    if (paid.bytes == 0) {
         return;
     }
     struct payment *payment = mem_zalloc(sizeof(*payment));
-    payment->bytes = bytes;
+    payment->paid = paid;
     for (uint32_t i = 0; i < route->count; i++) {
         struct publisher_queue *pq = route->queues[i];
         const bool was_skipped = pq->is_stuck && p->is_cut_off;
@@ -52,7 +52,7 @@ void publisher_track_payment(struct publisher *p, const struct publisher_route *
         }
     }
     if (payment->open == 0) {
-        publisher_refund(p, bytes);
+        publisher_refund(p, &paid);
         free(payment);
     }
 }
@@ -71,7 +71,7 @@ void publisher_settle_payments(struct publisher_queue *pq, uint64_t through, boo
             continue;
         }
         if (!payment->may_be_stored) {
-            publisher_refund(pq->publisher, payment->bytes);
+            publisher_refund(pq->publisher, &payment->paid);
         }
         free(payment);
     }

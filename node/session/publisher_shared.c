@@ -41,10 +41,10 @@ enum {
 // A message until all its queues have answered.
 struct outcome {
     struct publisher *publisher;
-    uint64_t number;      // For the confirm; 0: none.
-    uint64_t copy_bytes;  // What each copy adds to shared_sender.bytes.
-    uint64_t paid_bytes;  // To be refunded to the rates; 0 once a queue has stored it.
-    uint32_t open;        // Copies without an answer, and one more until all are made.
+    uint64_t number;           // For the confirm; 0: none.
+    uint64_t copy_bytes;       // What each copy adds to shared_sender.bytes.
+    struct rate_payment paid;  // To be refunded to the rates; 0 bytes once a queue has stored it.
+    uint32_t open;             // Copies without an answer, and one more until all are made.
     bool is_rejected;
     bool is_unproven;  // As in struct publisher_route.
 };
@@ -90,8 +90,8 @@ static void outcome_release(struct outcome *o)
         confirms_settle(&p->confirms, o->number, o->is_rejected);
         publisher_note_outcomes(p);
     }
-    if (o->paid_bytes > 0) {
-        publisher_refund(p, o->paid_bytes);
+    if (o->paid.bytes > 0) {
+        publisher_refund(p, &o->paid);
     }
     free(o);
     if (--p->sender.open > 0) {
@@ -114,7 +114,7 @@ void shared_copy_settled(uint64_t token, const struct publisher_queue *refuser)
         o->is_rejected = true;
         publisher_tell_refused(o->publisher, o->number, refuser);
     } else {
-        o->paid_bytes = 0;
+        o->paid.bytes = 0;
     }
     o->publisher->sender.bytes -= o->copy_bytes;
     o->publisher->sender.copies--;
@@ -414,8 +414,8 @@ void shared_send(struct publisher *p, const struct publisher_route *route, struc
                           .copy_bytes = content_bytes(m) + COPY_OVERHEAD_BYTES,
                           .open = 1,
                           .is_unproven = route->is_unproven};
-    if (p->paid_bytes > 0) {
-        o->paid_bytes = publisher_take_payment(p, route);
+    if (p->paid.bytes > 0) {
+        o->paid = publisher_take_payment(p, route);
     }
     p->service->shared.senders += p->sender.open++ == 0;
     struct progress progress = {.outcome = o,

@@ -44,6 +44,7 @@ int64_t rate_wait(const struct rate_bucket *b, uint64_t cost_ns, uint64_t now_ns
 int64_t rate_take(struct rate_bucket *b, uint64_t cost_ns, uint64_t now_ns)
 {
     assert(cost_ns <= DEBT_MAX_NS);
+    atomic_fetch_add_explicit(&b->shared_taken, cost_ns, memory_order_relaxed);
     uint64_t full_at = load(b), missing_ns = 0;
     do {
         missing_ns = max_u64(full_at, now_ns) - now_ns;
@@ -51,12 +52,24 @@ int64_t rate_take(struct rate_bucket *b, uint64_t cost_ns, uint64_t now_ns)
     return wait_for(missing_ns, cost_ns);
 }
 
-void rate_refund(struct rate_bucket *b, uint64_t cost_ns)
+uint64_t rate_taken(const struct rate_bucket *b)
 {
-    uint64_t full_at = load(b);
-    while (!replace(b, &full_at, full_at - min_u64(full_at, cost_ns))) {
-        // Another worker has changed it.
-    }
+    return atomic_load_explicit(&b->shared_taken, memory_order_relaxed);
+}
+
+void rate_refund(struct rate_bucket *b, uint64_t cost_ns, uint64_t taken_ns, uint64_t now_ns)
+{
+    uint64_t full_at = load(b), refund_ns = 0;
+    do {
+        const uint64_t since_ns = rate_taken(b) - taken_ns;
+        const uint64_t later_ns = since_ns - min_u64(since_ns, cost_ns);
+        const uint64_t missing_ns = max_u64(full_at, now_ns) - now_ns;
+        refund_ns = min_u64(cost_ns, missing_ns - min_u64(missing_ns, later_ns));
+    } while (!replace(b, &full_at, full_at - refund_ns));
+    // If it was the last one taken, it need not count against the refunds of earlier ones.
+    uint64_t if_last = taken_ns + cost_ns;
+    atomic_compare_exchange_strong_explicit(&b->shared_taken, &if_last, taken_ns, memory_order_relaxed,
+                                            memory_order_relaxed);
 }
 
 void rate_forgive(struct rate_bucket *b, uint64_t now_ns)

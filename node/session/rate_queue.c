@@ -53,20 +53,32 @@ int64_t rate_queue_take(struct rate_queue *q, const struct rate_cost *cost, uint
     return longest;
 }
 
-void rate_queue_refund(struct rate_queue *q, const struct rate_cost *cost)
+struct rate_mark rate_queue_mark(const struct rate_queue *q)
+{
+    struct rate_mark mark;
+    for (enum rate_unit unit = 0; unit < RATE_UNITS; unit++) {
+        mark.taken_ns[unit] = rate_taken(&q->buckets[unit]);
+    }
+    return mark;
+}
+
+void rate_queue_refund(struct rate_queue *q, const struct rate_cost *cost, const struct rate_mark *mark,
+                       uint64_t now_ns)
 {
     for (enum rate_unit unit = 0; unit < RATE_UNITS; unit++) {
-        rate_refund(&q->buckets[unit], cost->ns[unit]);
+        rate_refund(&q->buckets[unit], cost->ns[unit], mark->taken_ns[unit], now_ns);
     }
 }
 
-bool rate_queue_try(struct rate_queue *q, const struct rate_cost *cost, uint64_t now_ns)
+bool rate_queue_try(struct rate_queue *q, const struct rate_cost *cost, struct rate_mark *mark,
+                    uint64_t now_ns)
 {
     if (wait_for(q, cost, now_ns) > 0) {
         return false;
     }
+    *mark = rate_queue_mark(q);
     if (rate_queue_take(q, cost, now_ns) > 0) {  // Another worker has been faster.
-        rate_queue_refund(q, cost);
+        rate_queue_refund(q, cost, mark, now_ns);
         return false;
     }
     return true;
@@ -139,14 +151,14 @@ void rate_queue_note_hangup(struct rate_queue *q, struct rate_waiter *w)
     pthread_mutex_unlock(&q->mutex);
 }
 
-void rate_queue_leave(struct rate_queue *q, struct rate_waiter *w)
+void rate_queue_leave(struct rate_queue *q, struct rate_waiter *w, uint64_t now_ns)
 {
     pthread_mutex_lock(&q->mutex);
     assert(w->state != RATE_OUTSIDE);
     if (w->state == RATE_QUEUED) {
         dequeue(q, w);
     } else if (w->state == RATE_GRANTED) {
-        rate_queue_refund(q, &w->cost);
+        rate_queue_refund(q, &w->cost, &w->mark, now_ns);
         q->granted_count--;
     }
     list_remove(&w->link);
@@ -159,7 +171,7 @@ static uint64_t serve(struct rate_queue *q, uint64_t now_ns)
     const uint32_t rivals = atomic_load_explicit(&q->shared_queued, memory_order_relaxed) + q->granted_count;
     while (!list_is_empty(&q->queued)) {
         struct rate_waiter *first = list_entry(q->queued.next, struct rate_waiter, link);
-        if (!rate_queue_try(q, &first->cost, now_ns)) {
+        if (!rate_queue_try(q, &first->cost, &first->mark, now_ns)) {
             return now_ns + wait_for(q, &first->cost, now_ns);
         }
         atomic_store_explicit(&q->shared_granted_at, now_ns, memory_order_relaxed);

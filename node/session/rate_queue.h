@@ -28,6 +28,7 @@ struct rate_waiter {
     enum rate_waiter_state state;
     struct list *granted;  // Its worker's list for this queue, which the mutex guards too.
     struct rate_cost cost;
+    struct rate_mark mark;  // From before it was paid for.
     bool has_hung_up;
     uint32_t rivals;  // How many were queued or not yet collected when it was granted, including itself.
 };
@@ -52,11 +53,15 @@ void rate_queue_deinit(struct rate_queue *q);
 
 // Whether a publisher has to queue even if the buckets could pay for it.
 bool rate_queue_is_contended(const struct rate_queue *q, uint64_t now_ns);
-// Takes the cost out of turn. Returns false, and takes nothing, if the buckets do not have it.
-bool rate_queue_try(struct rate_queue *q, const struct rate_cost *cost, uint64_t now_ns);
+struct rate_mark rate_queue_mark(const struct rate_queue *q);
+// Takes the cost out of turn, and sets `mark` for its refund. Returns false, and takes nothing, if the
+// buckets do not have it.
+bool rate_queue_try(struct rate_queue *q, const struct rate_cost *cost, struct rate_mark *mark,
+                    uint64_t now_ns);
 // Takes the cost in any case. Returns the time until the buckets would have had it, as rate_take does.
 int64_t rate_queue_take(struct rate_queue *q, const struct rate_cost *cost, uint64_t now_ns);
-void rate_queue_refund(struct rate_queue *q, const struct rate_cost *cost);
+void rate_queue_refund(struct rate_queue *q, const struct rate_cost *cost, const struct rate_mark *mark,
+                       uint64_t now_ns);
 // About how long it takes until everybody who waits now has been served. `last` is the cost of the last one.
 uint64_t rate_queue_delay_ns(struct rate_queue *q, const struct rate_cost *last, uint64_t now_ns);
 
@@ -64,7 +69,7 @@ uint64_t rate_queue_delay_ns(struct rate_queue *q, const struct rate_cost *last,
 void rate_queue_join(struct rate_queue *q, struct rate_waiter *w);
 void rate_queue_note_hangup(struct rate_queue *q, struct rate_waiter *w);
 // If it has been paid for meanwhile, the cost is given back.
-void rate_queue_leave(struct rate_queue *q, struct rate_waiter *w);
+void rate_queue_leave(struct rate_queue *q, struct rate_waiter *w, uint64_t now_ns);
 // Serves the queue, and moves the waiters of `granted` to `collected`. Returns when the next one is due, or
 // UINT64_MAX. A refund or a waiter that leaves can make that earlier.
 uint64_t rate_queue_poll(struct rate_queue *q, struct list *granted, struct list *collected, uint64_t now_ns);

@@ -49,7 +49,7 @@ struct local_end {
 struct local_publish {
     struct link_message message;
     uint64_t number;
-    uint64_t paid_bytes;  // What it was charged to the rates before it waited.
+    struct rate_payment paid;  // What it was charged to the rates before it waited.
     bool is_mandatory;
 };
 

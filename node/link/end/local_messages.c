@@ -290,10 +290,9 @@ static bool offer_message(struct local_end *l, const struct local_publish *p, st
 void local_send(struct local_end *l, const struct local_publish *p)
 {
     struct offer_result result;
-    if (!offer_message(l, p, (struct offer){.is_paid = p->paid_bytes > 0}, &result)) {
-        if (p->paid_bytes > 0) {
-            admission_refund(l->session.service, l->session.vhost_name, l->session.user_name, 1,
-                             p->paid_bytes);
+    if (!offer_message(l, p, (struct offer){.paid = p->paid.bytes > 0 ? &p->paid : NULL}, &result)) {
+        if (p->paid.bytes > 0) {
+            admission_refund(l->session.service, l->session.vhost_name, l->session.user_name, 1, &p->paid);
         }
         return;
     }
@@ -323,7 +322,7 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
     // otherwise be acknowledged at its source.
     struct offer_result result;
     if (offer_message(l, &p, (struct offer){.is_kept = true}, &result)) {
-        p.paid_bytes = result.paid_bytes;
+        p.paid = result.paid;
         local_waiting_add(l, &p, barrier);
     }
 }

@@ -395,7 +395,8 @@ void channel_find_queue_later(struct operation *op);
 void channel_tx_select(struct channel *ch);
 void channel_tx_commit(struct channel *ch);
 void channel_tx_rollback(struct channel *ch);
-void channel_tx_note_payment(struct channel *ch, uint64_t bytes);  // It is refunded unless there is a commit.
+// It is refunded unless there is a commit.
+void channel_tx_note_payment(struct channel *ch, const struct rate_payment *paid);
 void channel_tx_free(struct channel *ch);
 // Buffers a routed publish / a settle until commit.
 void channel_tx_publish(struct channel *ch, const struct client_message *m, const struct publisher_route *route,

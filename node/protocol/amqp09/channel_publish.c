@@ -367,8 +367,8 @@ static void accepted(struct channel *ch, const struct client_message *in, struct
         metrics_client(ch->connection->metrics, METRIC_UNROUTABLE_DROPPED, 1);
     }
     if (ch->tx) {
-        if (result->paid_bytes > 0) {
-            channel_tx_note_payment(ch, result->paid_bytes);
+        if (result->paid.bytes > 0) {
+            channel_tx_note_payment(ch, &result->paid);
         }
         channel_tx_publish(ch, in, &result->route, is_returned);
         return;

@@ -23,7 +23,8 @@ struct transaction {
     uint32_t shared_count, shared_cap;
     uint64_t copied_bytes;            // What the commit copies into the channel's own sessions beyond one copy.
     uint64_t charged;                 // To BUDGET_TRANSACTIONS.
-    uint64_t paid_count, paid_bytes;  // Of the messages that the publish rates have been charged for.
+    uint64_t paid_count;              // Of the messages that the publish rates have been charged for.
+    struct rate_payment paid;         // For all of those, with the marks of the first.
     uint32_t awaited_count;  // The commit has settled, and the queues of so many `settles` are held and to be awaited.
     bool is_rejected;  // A queue has refused a message of the commit under way.
     bool has_rejected_message;  // As `is_rejected` in struct publisher_route.
@@ -40,19 +41,22 @@ static void release_shared(struct channel *ch)
     budget_set(ch->connection->budget, BUDGET_TRANSACTIONS, &tx->charged, 0);
 }
 
-void channel_tx_note_payment(struct channel *ch, uint64_t bytes)
+void channel_tx_note_payment(struct channel *ch, const struct rate_payment *paid)
 {
-    ch->tx->paid_count++;
-    ch->tx->paid_bytes += bytes;
+    if (ch->tx->paid_count++ == 0) {
+        ch->tx->paid = *paid;
+    } else {
+        ch->tx->paid.bytes += paid->bytes;
+    }
 }
 
 static void refund_unpublished(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
     if (tx->paid_count > 0) {
-        connection_refund(&ch->connection->conn, tx->paid_count, tx->paid_bytes);
+        connection_refund(&ch->connection->conn, tx->paid_count, &tx->paid);
     }
-    tx->paid_count = tx->paid_bytes = 0;
+    tx->paid_count = 0;
 }
 
 // From here on it is the publisher that refunds a message which no queue takes.
@@ -60,10 +64,9 @@ static void pass_on_payment(struct channel *ch, uint64_t bytes)
 {
     struct transaction *tx = ch->tx;
     if (tx->paid_count > 0) {
-        bytes = bytes < tx->paid_bytes ? bytes : tx->paid_bytes;
+        const struct admission_gate *gate = ch->connection->conn.session->admission;
         tx->paid_count--;
-        tx->paid_bytes -= bytes;
-        publisher_note_payment(ch->publisher, bytes);
+        publisher_note_payment(ch->publisher, admission_split_payment(gate, &tx->paid, bytes));
     }
 }
 

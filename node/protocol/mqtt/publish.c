@@ -352,7 +352,7 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
     struct publish_result result;
     struct session_error error;
     if (c->session.admission) {  // A retained message has been stored, even if it has no route.
-        publisher_note_payment(own->publisher, p->is_retained ? 0 : own->paid_bytes);
+        publisher_note_payment(own->publisher, p->is_retained ? (struct rate_payment){0} : own->paid);
     }
     const enum rc rc = mqtt_route(s, c->session.vhost_name, own->publisher, m, &result, &error);
     if (rc == RC_DENIED && mqtt_must_wait(c, after_answer)) {
@@ -362,7 +362,7 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
         mqtt_close(c, MQTT_NOT_ACCEPTED, error.text);
         return true;
     }
-    own->paid_bytes = 0;
+    own->paid.bytes = 0;
     const bool is_wanted = result.routed > 0;
     if (!is_wanted) {
         metrics_client(mqtt_metrics(c), METRIC_UNROUTABLE_DROPPED, 1);
@@ -538,20 +538,22 @@ static enum offer_answer offer_packet(struct mqtt_client *c, const struct mqtt_p
     struct mqtt_publishing *own = &c->publishing;
     struct offer offer = {.bytes = topic.len + p->properties.len + p->payload.len,
                           .can_be_refused = c->version == MQTT_5 && p->qos > 0 && own->stored_packets == 0,
-                          .is_paid = own->paid_bytes > 0,
+                          .paid = own->paid.bytes > 0 ? &own->paid : NULL,
                           .is_kept = true};
     struct offer_result result;
     const enum offer_answer answer = connection_publish(&c->conn, own->publisher, &offer, &result);
-    own->paid_bytes += (uint32_t)result.paid_bytes;
+    if (result.paid.bytes > 0) {
+        own->paid = result.paid;
+    }
     return answer;
 }
 
 void mqtt_publish_refund(struct mqtt_client *c)
 {
     struct mqtt_publishing *own = &c->publishing;
-    if (own->paid_bytes > 0) {
-        connection_refund(&c->conn, 1, own->paid_bytes);
-        own->paid_bytes = 0;
+    if (own->paid.bytes > 0) {
+        connection_refund(&c->conn, 1, &own->paid);
+        own->paid.bytes = 0;
     }
 }
 

@@ -3,6 +3,7 @@
 // Owner thread: the worker's.
 #pragma once
 #include "node/protocol/mqtt/service.h"
+#include "node/session/rate_payment.h"
 
 struct mqtt_client;
 
@@ -15,10 +16,10 @@ struct mqtt_publishing {
     uint64_t serial;           // Of the last message id.
     struct buf allowed_topic;  // The user may publish to it while permissions have `allowed_version`.
     uint64_t allowed_version;
-    uint64_t held_since_ns;   // When the next PUBLISH began to wait for the metadata store, or 0.
-    uint32_t paid_bytes;      // What the rates have been charged for the next PUBLISH, or 0.
-    uint32_t stored_packets;  // So many of the next PUBLISH packets are stored, if they are to be retained.
-    uint8_t untold_refusal;   // Why a message was refused, if the client is older than 5.0; or MQTT_SUCCESS.
+    uint64_t held_since_ns;    // When the next PUBLISH began to wait for the metadata store, or 0.
+    struct rate_payment paid;  // What the rates have been charged for the next PUBLISH.
+    uint32_t stored_packets;   // So many of the next PUBLISH packets are stored, if they are to be retained.
+    uint8_t untold_refusal;    // Why a message was refused, if the client is older than 5.0; or MQTT_SUCCESS.
 };
 
 void mqtt_publish_init(struct mqtt_client *c);

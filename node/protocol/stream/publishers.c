@@ -418,8 +418,9 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
             "connection %s: publisher %u sent a sub-batch whose count, size or compression is not valid",
             c->session.name, p->id);
     }
-    if (refused > 0 && result.paid_bytes > 0) {
-        connection_refund(&c->conn, refused, reader_left(&r));
+    if (refused > 0 && result.paid.bytes > 0) {
+        result.paid.bytes = reader_left(&r);
+        connection_refund(&c->conn, refused, &result.paid);
     }
     p->errored += refused;
     reject(c, command, r, refused, STREAM_CODE_PRECONDITION_FAILED);

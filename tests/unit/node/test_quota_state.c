@@ -132,8 +132,35 @@ START_TEST(a_bucket_holds_one_second_however_long_it_was_idle)
     }
     ck_assert_int_eq(rate_take(&b, cost_ns, now), 100 * NS_PER_MS);
     ck_assert_int_eq(rate_take(&b, cost_ns, now), 200 * NS_PER_MS);
-    rate_refund(&b, cost_ns);
+    rate_refund(&b, cost_ns, rate_taken(&b) - cost_ns, now);
     ck_assert_int_eq(rate_take(&b, cost_ns, now), 200 * NS_PER_MS);
+}
+END_TEST
+
+START_TEST(a_refund_leaves_out_what_the_bucket_has_regained)
+{
+    struct rate_bucket b = {0};
+    const uint64_t cost_ns = rate_cost_ns(1, 10), later = 70 * NS_PER_MS;
+    rate_take(&b, cost_ns, 0);
+    rate_take(&b, 9 * cost_ns, later);
+    rate_refund(&b, cost_ns, 0, later);
+    ck_assert_int_eq(rate_wait(&b, cost_ns, later), 0);
+}
+END_TEST
+
+START_TEST(prompt_refunds_fill_the_bucket_from_the_oldest_or_from_the_newest)
+{
+    struct rate_bucket b = {0};
+    const uint64_t cost_ns = rate_cost_ns(1, 10);
+    uint64_t marks[10];
+    for (int i = 0; i < 10; i++) {
+        marks[i] = rate_taken(&b);
+        rate_take(&b, cost_ns, 0);
+    }
+    for (int i = 0; i < 10; i++) {
+        rate_refund(&b, cost_ns, marks[_i == 0 ? i : 9 - i], 0);
+    }
+    ck_assert_int_eq(rate_wait(&b, NS_PER_S, 0), 0);
 }
 END_TEST
 
@@ -162,6 +189,8 @@ int main(void)
     tcase_add_test(tests, a_queue_that_two_leaders_report_blocks_nobody_unless_that_lasts);
     tcase_add_test(tests, a_node_that_missed_the_peak_follows_the_others_only_above_90_percent);
     tcase_add_test(tests, a_bucket_holds_one_second_however_long_it_was_idle);
+    tcase_add_test(tests, a_refund_leaves_out_what_the_bucket_has_regained);
+    tcase_add_loop_test(tests, prompt_refunds_fill_the_bucket_from_the_oldest_or_from_the_newest, 0, 2);
     tcase_add_test(tests, the_largest_debts_do_not_overflow_and_are_forgiven);
     return suite_run("quota_state", tests);
 }

@@ -438,6 +438,50 @@ START_TEST(a_publish_must_pass_both_rates_and_counts_once_for_two_queues)
 }
 END_TEST
 
+enum { ROLLED_BACK, CLOSED, UNROUTABLE, REJECTED, WAYS_TO_REFUND };
+
+// The result has paid the whole burst for an open transaction that will store nothing.
+static struct peer *pay_in_vain(int way)
+{
+    amqp09_declare(admin, "full", "classic", 0);
+    run(world_request("set_policy", "full", "^full$", "{\"max-length\":0,\"overflow\":\"reject-publish\"}",
+                      NULL));
+    set_quota("{\"publish-rate-per-node\": 10}");
+    struct peer *p = open_publisher(1, 0);
+    amqp_send_tx_select(&p->out, 1, &(struct amqp_tx_select){});
+    publish(p, way == UNROUTABLE ? "nowhere" : way == REJECTED ? "full" : "q", 10, 1);
+    wait_ms(10);
+    return p;
+}
+
+static void cause_refund(struct peer *p, int way)
+{
+    if (way == ROLLED_BACK) {
+        amqp_send_tx_rollback(&p->out, 1, &(struct amqp_tx_rollback){});
+    } else if (way == CLOSED) {
+        amqp_send_channel_close(&p->out, 1, &(struct amqp_channel_close){.reply_code = 200});
+    } else {
+        amqp_send_tx_commit(&p->out, 1, &(struct amqp_tx_commit){});
+    }
+    peer_flush(p);
+}
+
+// By then the bucket has regained nothing, a half, or all of the payment.
+START_TEST(a_refund_restores_the_burst_and_adds_nothing_to_it_however_late_it_is)
+{
+    static const uint64_t DELAYS_MS[] = {0, 500, 3000};
+    const int way = _i % WAYS_TO_REFUND;
+    struct peer *p = pay_in_vain(way), *other = open_publisher(1, 0);
+    wait_ms(DELAYS_MS[_i / WAYS_TO_REFUND]);
+    publish(other, "q", 100, 1);
+    wait_ms(10);
+    cause_refund(p, way);
+    wait_ms(1030);
+    set_quota("{\"publish-rate-per-node\": 1}");
+    ck_assert_int_eq(messages_in("q"), 20);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("quotas");
@@ -460,5 +504,7 @@ int main(void)
     tcase_add_loop_test(tests, ten_connections_share_a_rate_and_take_turns, 0, 2);
     tcase_add_test(tests, a_message_above_the_burst_passes_and_the_next_one_pays_for_it);
     tcase_add_loop_test(tests, a_publish_must_pass_both_rates_and_counts_once_for_two_queues, 0, 2);
+    tcase_add_loop_test(tests, a_refund_restores_the_burst_and_adds_nothing_to_it_however_late_it_is, 0,
+                        3 * WAYS_TO_REFUND);
     return suite_run("quotas", tests);
 }
