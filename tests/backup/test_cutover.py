@@ -611,6 +611,16 @@ def test_the_plan_waits_for_the_details_of_new_clients(s, other):
     assert sum("restart it" in row["detail"] for key, row in plan.items() if key[0] == "client") == 1
 
 
+def test_the_plan_waits_for_the_plugins_of_a_broker_that_has_just_started(s):
+    answers = itertools.count()
+
+    def just_started(nodes):
+        for node in nodes if next(answers) < 4 else []:
+            node.pop("enabled_plugins", None)
+    with s.edited_answers(overview=as_version_3, nodes=just_started):
+        assert ("client", s.vhost, "unsupported") not in s.run("--from", "--cutover", "--dry-run")
+
+
 @pytest.mark.parametrize("version, setting", [
     ("stand-in", ""),
     pytest.param("3.13.7", "management.disable_stats", marks=pytest.mark.alone),

@@ -97,12 +97,38 @@ static json_t *add_newest(struct remote_vhost *v, json_t *by_name)
     return error;
 }
 
+// Returns NULL if no node shows them.
+static json_t *plugins_of(json_t *nodes)
+{
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        json_t *plugins = json_object_get(json_array_get(nodes, i), "enabled_plugins");
+        if (plugins) {
+            return plugins;
+        }
+    }
+    return NULL;
+}
+
+// A node that has just started shows its plugins only with its first statistics.
+static json_t *read_nodes(struct remote_vhost *v, json_t **nodes)
+{
+    const uint64_t deadline_ms = client_now_ms() + LISTED_WITHIN_MS;
+    for (struct retry retry = {0};; client_pause_ms(retry_pause_ms(&retry, RETRY_SOON))) {
+        json_t *error = http_get(v->address, "/api/nodes", nodes);
+        const bool may_come = migration_remote_has_statistics(v->migration) && client_now_ms() < deadline_ms;
+        if (error || plugins_of(*nodes) || !may_come) {
+            return error;
+        }
+        json_decref(*nodes);
+    }
+}
+
 json_t *remote_clients_survey(struct remote_vhost *v, json_t *overview)
 {
     v->lists_late = !span_starts_with(span_str(text_at(overview, "rabbitmq_version")), "3.") &&
                     strcmp(text_at(overview, "product_name"), "Warren") != 0;
-    json_t *nodes, *error = http_get(v->address, "/api/nodes", &nodes);
-    char *plugins = json_dumps(json_object_get(json_array_get(nodes, 0), "enabled_plugins"), 0);
+    json_t *nodes, *error = read_nodes(v, &nodes);
+    char *plugins = json_dumps(plugins_of(nodes), 0);
     v->has_login_plugin = !plugins || strstr(plugins, "auth_backend");
     v->awaits_statistics =
         v->lists_late && (v->has_login_plugin || json_array_size(permissions_of(v)) > ASKED_USERS_MAX);
