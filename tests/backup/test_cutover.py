@@ -645,6 +645,8 @@ def test_a_cutover_that_has_no_statistics_for_its_checks_is_refused(warren, vers
             assert ("client", s.vhost, "unsupported") in s.run(*words, "--accept-loss", code=65)
             words.append("--skip-unsupported")
         assert s.served(other, ["amqp"])
+        assert s.interrupt(lambda data: b"PUT /api/vhost-limits" in data, kill, *words, "--accept-loss")
+        assert ("statistics", s.vhost, "lose") in s.run(*words, code=65)
         s.run(*words, "--accept-loss")
         assert s.numbers(warren, "q") == [0, 1, 2]
 
@@ -842,11 +844,15 @@ def test_a_limit_that_was_left_lifted_does_not_pass_for_a_reopened_vhost(s, othe
 
 
 @pytest.mark.long
-def test_an_early_abort_that_is_killed_at_any_step_can_be_repeated(s, other):
+@pytest.mark.parametrize("cutovers", [1, 2])
+def test_an_early_abort_that_is_killed_at_any_step_can_be_repeated(s, other, cutovers):
+    """A resumed cutover first gives its user every permission."""
     s.fill(other, "q", "quorum", [])
+    put(other, "permissions", s.vhost, s.mover, configure="^q$", write=".*", read=".*")
     before = s.access(other)
     for step in itertools.count():
-        assert s.interrupt(lambda data: b"PUT /api/vhost-limits" in data, kill, "--from", "--cutover")
+        for _ in range(cutovers):
+            assert s.interrupt(lambda data: b"PUT /api/vhost-limits" in data, kill, "--from", "--cutover")
         if s.interrupt(at_change(step), kill, "--from", "--abort") is None:
             break
         s.run("--from", "--abort")

@@ -557,6 +557,7 @@ static json_t *foresee_closing_again(struct cutover *c)
         return NULL;
     }
     json_t *error = pass_definitions(c, true);
+    error = error ? error : cutover_check_statistics(c);
     error = error ? error : cutover_foresee_closing(c);
     error = error ? error : check_losses(c);
     if (!error) {

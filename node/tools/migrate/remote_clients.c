@@ -109,14 +109,14 @@ static json_t *plugins_of(json_t *nodes)
     return NULL;
 }
 
-// A node that has just started shows its plugins only with its first statistics.
+// A node that has just started shows its plugins only with its first statistics. An abort does not wait.
 static json_t *read_nodes(struct remote_vhost *v, json_t **nodes)
 {
     const uint64_t deadline_ms = client_now_ms() + LISTED_WITHIN_MS;
     for (struct retry retry = {0};; client_pause_ms(retry_pause_ms(&retry, RETRY_SOON))) {
         json_t *error = http_get(v->address, "/api/nodes", nodes);
         const bool may_come = migration_remote_has_statistics(v->migration) && client_now_ms() < deadline_ms;
-        if (error || plugins_of(*nodes) || !may_come) {
+        if (error || plugins_of(*nodes) || !may_come || v->migration->is_abort || interrupt_is_pending()) {
             return error;
         }
         json_decref(*nodes);

@@ -434,10 +434,24 @@ bool remote_vhost_is_closed(const struct remote_vhost *v)
     return !v->exists || (v->is_limited && json_array_size(v->permissions) == own);
 }
 
+static bool allows_everything(json_t *permission)
+{
+    return strcmp(text_at(permission, "configure"), ".*") == 0 &&
+           strcmp(text_at(permission, "write"), ".*") == 0 && strcmp(text_at(permission, "read"), ".*") == 0;
+}
+
+// The permission of our user is the one that remote_vhost_grant gives, and was not before.
+static bool has_lent_permission(const struct remote_vhost *v)
+{
+    json_t *now = entry_with(v->permissions, "user", v->address->user);
+    json_t *before = entry_with(json_object_get(v->record, "permissions"), "user", v->address->user);
+    return allows_everything(now) && !allows_everything(before);
+}
+
 // Any other difference from the record is an operator's, who has changed the open vhost since.
 bool remote_vhost_needs_record(const struct remote_vhost *v)
 {
-    if (v->is_limited || json_object_get(v->record, "tagged_user")) {
+    if (v->is_limited || json_object_get(v->record, "tagged_user") || has_lent_permission(v)) {
         return true;
     }
     const bool may_be_lifted = number_at(v->limits, "max-connections") == NO_LIMIT;
