@@ -267,6 +267,7 @@ START_TEST(a_restart_does_not_inflate_the_size_of_a_backlog_in_the_wal)
     restart(3);
     ck_assert_uint_gt(log_at(3, 0)->window_count, 40);
     ck_assert_double_eq_tol((double)glog_bytes_between(log_at(3, 0), 1, UINT64_MAX), 42 * RECORD, 4 * RECORD);
+    run_ms(5000);  // What is under way must end, or it counts as a leak.
 }
 END_TEST
 
