@@ -49,6 +49,9 @@ static void publish(struct channel *c)
     memcpy(head, words, sizeof(words));
     const int64_t delay_ms = sim_delay_of_publish(s, b, id);
     const bool is_timed = delay_ms % 2 == 1 && queue_state(s)->clock_ahead_until == 0;
+    if (is_timed) {
+        message_of(b, id)->due_at -= s->now % SIM_MS;  // A delivery time names a whole millisecond.
+    }
     encode_header(message_of(b, id)->message_id, header);
     const struct span key = span_of((const uint8_t *)"key", 1 + id % 3);
     const struct queue_publish p = {
