@@ -147,8 +147,7 @@ static void cut_off(void)
     }
 }
 
-// Node 3 leads, and appends `tail` entries that nobody else gets. Returns the last committed index that it
-// has.
+// Node 3 leads, and appends `tail` entries that nobody else gets. Returns its last committed index.
 static uint64_t diverge(uint32_t had, uint32_t tail, uint32_t missed)
 {
     start();
