@@ -32,7 +32,9 @@ static void reject(struct replica *r, const struct consensus_msg *m, uint64_t hi
     struct consensus_msg *reply = reply_to(r, m, out);
     reply->is_rejected = true;
     reply->index = m->index;
-    reply->read_round = m->read_round;  // Of this very message: tells a late refusal from a fresh one.
+    // The round of this very message tells a late refusal from a fresh one. A round of an earlier term is left
+    // out: the sender may lead our term too, and would take it for the round that has this number now.
+    reply->read_round = m->term == r->hard.term ? m->read_round : 0;
     reply->hint_index = hint_index;
     reply->hint_term = hint_index == RAFT_HINT_AMNESIAC ? 0 : raft_term_at(r, hint_index);
 }
