@@ -112,6 +112,24 @@ void queue_preview_deinit(struct queue_preview *p)
     queue_fsm_deinit(&p->fsm);
 }
 
+// A withheld message goes out again without the redelivered flag. If an election loses the command, the
+// message is still held, and the new term marks only ready ones. So it must not be sent before the commit.
+static bool withholds_message(const struct queue_preview *p, const struct queue_command *c)
+{
+    struct queue_fsm_session *s = queue_fsm_session_find(&p->fsm, c->session);
+    for (uint32_t i = 0; s && i < c->settle.count; i++) {
+        struct queue_settle_wire w;
+        memcpy(&w, c->settle.ranges.ptr + i * sizeof(w), sizeof(w));
+        const struct queue_fsm_consumer *from =
+            w.how == QUEUE_WITHHELD ? queue_fsm_consumer_find(s, w.consumer) : NULL;
+        const struct queue_unsettled *u = from ? queue_fsm_next(from, w.first > 0 ? w.first - 1 : 0) : NULL;
+        if (u && u->number <= w.last) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool is_supported(const struct queue_preview *p, const struct queue_command *c)
 {
     const int64_t now_ms = c->fixed.stamp_ms > p->fsm.stamp_ms ? c->fixed.stamp_ms : p->fsm.stamp_ms;
@@ -122,14 +140,16 @@ static bool is_supported(const struct queue_preview *p, const struct queue_comma
                p->omitted_due_ms > now_ms && queue_fsm_schedule_due(&p->fsm) > now_ms;
     case QUEUE_COMMAND_SETTLE:
         // The message could be sent again before the state has its annotations.
-        return !(c->fixed.flags & QUEUE_FLAG_MODIFIES);
+        return !(c->fixed.flags & QUEUE_FLAG_MODIFIES) && !withholds_message(p, c);
+    case QUEUE_COMMAND_CREDIT:
+        return !c->window.is_set || !withholds_message(p, c);
+    case QUEUE_COMMAND_CANCEL:
+    case QUEUE_COMMAND_END:
+        return !withholds_message(p, c);
     case QUEUE_COMMAND_CHECKOUT:
         return c->checkout.succession == 0;
     case QUEUE_COMMAND_OPEN:
-    case QUEUE_COMMAND_END:
     case QUEUE_COMMAND_FORGET:
-    case QUEUE_COMMAND_CREDIT:
-    case QUEUE_COMMAND_CANCEL:
     case QUEUE_COMMAND_GET:
     case QUEUE_COMMAND_CONTINUE:
     case QUEUE_COMMAND_RESUME_ACTIVE:

@@ -253,6 +253,43 @@ START_TEST(a_preview_does_not_pass_a_lower_bound)
 }
 END_TEST
 
+// If an election lost the command, the message would still be held, and so the new term would not mark it.
+START_TEST(a_preview_does_not_pass_a_withheld_message_to_another_consumer)
+{
+    static const enum queue_command_kind kinds[] = {QUEUE_COMMAND_CREDIT, QUEUE_COMMAND_SETTLE,
+                                                    QUEUE_COMMAND_CANCEL, QUEUE_COMMAND_END};
+    start(kit_settings());
+    kit_consume(&k, session(0), 1, 1, 0);
+    kit_publish(&k, session(0), -1, "m");
+    kit_consume(&k, session(1), 1, 1, 0);
+    set_bound(16);
+    struct queue_preview p;
+    ck_assert(queue_preview_init(&p, &k.fsm, 8));
+    withhold(session(0), 1, 1);  // Nothing lies behind the first delivery.
+    ck_assert_int_eq(queue_preview_apply(&p, k.index, buf_span(&k.cmd), NULL), QUEUE_PREVIEW_EXACT);
+
+    if (kinds[_i] == QUEUE_COMMAND_CREDIT) {
+        withhold(session(0), 1, 0);
+    } else {
+        const struct queue_settle_wire first = {1, 1, 1, QUEUE_WITHHELD};
+        k.cmd.len = 0;
+        queue_command_head(&k.cmd, kinds[_i], QUEUE_FLAG_FOURTH_LEVEL, session(0),
+                           kit_seq(&k, session(0), QUEUE_STREAM_CONTROL), 0);
+        if (kinds[_i] == QUEUE_COMMAND_CANCEL) {
+            buf_u32(&k.cmd, first.consumer);
+        }
+        buf_u32(&k.cmd, 1);
+        buf_bytes(&k.cmd, &first, sizeof(first));
+        kit_apply(&k);
+    }
+    const struct queue_unsettled *u = kit_held(&k, session(1), 1, 0);
+    ck_assert(u->acquired == 0 && !u->terms.was_unseen);
+    ck_assert_int_eq(queue_preview_apply(&p, k.index, buf_span(&k.cmd), NULL), QUEUE_PREVIEW_UNSUPPORTED);
+    queue_preview_deinit(&p);
+    kit_deinit(&k);
+}
+END_TEST
+
 START_TEST(a_get_that_was_answered_early_takes_nothing_when_it_is_sent_again)
 {
     start(kit_settings());
@@ -277,6 +314,7 @@ int main(void)
     tcase_add_test(t, withheld_messages_keep_their_order_and_are_marked_only_by_a_new_term);
     tcase_add_test(t, the_bound_ends_with_the_last_consumer);
     tcase_add_test(t, a_preview_does_not_pass_a_lower_bound);
+    tcase_add_loop_test(t, a_preview_does_not_pass_a_withheld_message_to_another_consumer, 0, 4);
     tcase_add_test(t, a_get_that_was_answered_early_takes_nothing_when_it_is_sent_again);
     Suite *s = suite_create("queue_preview");
     suite_add_tcase(s, t);
