@@ -12,6 +12,7 @@
 #include <stdlib.h>
 
 #define CALM_SPREAD (1 * SIM_MS)
+#define MONITOR_EVERY (1 * SIM_S)
 
 // ---- the worker's turn ------------------------------------------------------------------------------------
 
@@ -67,6 +68,19 @@ static void wal_failed(struct sim_node *n)
     sim_log(n->sim, "node %u: write-ahead log failed", n->id);
     check_failed(n);
     sim_node_crash(n, true);  // P6: the process ends.
+}
+
+// A disk can fail under a cold job while nothing is written to the WAL. As in node/server/alarm.c, the turn
+// that the monitor causes then wakes the WAL's thread, which ends the process.
+static void monitor(struct sim *s, void *arg, uint64_t number)
+{
+    struct sim_node *n = arg;
+    (void)s, (void)number;
+    if (disk_has_failed(sim_disk_base(n->disk))) {
+        wal_failed(n);
+    } else {
+        sim_node_at(n, MONITOR_EVERY, monitor, n, 0, NULL);
+    }
 }
 
 static void wal_goes_on(struct sim_node *n)
@@ -572,6 +586,7 @@ void sim_node_start(struct sim_node *n)
             s->app->node_up(s, n);
         }
         sim_net_node_up(n);
+        sim_node_at(n, MONITOR_EVERY, monitor, n, 0, NULL);
         sim_node_wake(n, 0);
         sim_check_node(n);
     } else {

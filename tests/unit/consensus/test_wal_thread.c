@@ -254,6 +254,17 @@ static enum rc fragile_sync(struct disk_file *f)
     return atomic_load(&shared_is_broken) ? RC_IO : real_sync(f);
 }
 
+static void assert_aborts_with_a_mark(pid_t child)
+{
+    int status = 0;
+    ck_assert_int_eq(waitpid(child, &status, 0), child);
+    ck_assert(WIFSIGNALED(status));
+    ck_assert_int_eq(WTERMSIG(status), SIGABRT);
+    struct disk_file *f = NULL;
+    ck_assert_int_eq(disk->open(disk, "store.failed", DISK_READ, &f), RC_OK);
+    disk->close(f);
+}
+
 START_TEST(a_failed_sync_ends_the_process_and_leaves_a_mark)
 {
     pid_t child = fork();
@@ -270,13 +281,24 @@ START_TEST(a_failed_sync_ends_the_process_and_leaves_a_mark)
             pause();
         }
     }
-    int status = 0;
-    ck_assert_int_eq(waitpid(child, &status, 0), child);
-    ck_assert(WIFSIGNALED(status));
-    ck_assert_int_eq(WTERMSIG(status), SIGABRT);
-    struct disk_file *f = NULL;
-    ck_assert_int_eq(disk->open(disk, "store.failed", DISK_READ, &f), RC_OK);
-    disk->close(f);
+    assert_aborts_with_a_mark(child);
+}
+END_TEST
+
+START_TEST(a_disk_that_failed_under_another_thread_ends_the_process_without_a_submission)
+{
+    pid_t child = fork();
+    ck_assert_int_ge(child, 0);
+    if (child == 0) {
+        open_all(1 << 20);
+        usleep(200000);  // The thread falls asleep.
+        disk_fail(disk);
+        wal_thread_make_room(thread);  // As node/server/alarm.c does.
+        for (;;) {
+            pause();
+        }
+    }
+    assert_aborts_with_a_mark(child);
 }
 END_TEST
 
@@ -551,6 +573,7 @@ int main(void)
     tcase_add_test(t, stopping_completes_what_was_submitted);
     tcase_add_test(t, a_quiet_log_vouches_for_its_last_batch);
     tcase_add_test(t, a_failed_sync_ends_the_process_and_leaves_a_mark);
+    tcase_add_test(t, a_disk_that_failed_under_another_thread_ends_the_process_without_a_submission);
     tcase_add_test(t, on_a_slow_disk_a_batch_starts_while_earlier_ones_are_being_synced);
     tcase_add_test(t, slow_syncs_do_not_stop_the_zeros_ahead_of_a_busy_log);
     tcase_add_test(t, an_idle_thread_sleeps);
