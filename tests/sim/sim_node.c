@@ -70,17 +70,12 @@ static void wal_failed(struct sim_node *n)
     sim_node_crash(n, true);  // P6: the process ends.
 }
 
-// A disk can fail under a cold job while nothing is written to the WAL. As in node/server/alarm.c, the turn
-// that the monitor causes then wakes the WAL's thread, which ends the process.
-static void monitor(struct sim *s, void *arg, uint64_t number)
+// A disk can fail under a cold job while nothing is written to the WAL. As in node/server/alarm.c, the next
+// turn that the monitor causes then wakes the WAL's thread, which ends the process.
+static void monitor_finds_failure(struct sim *s, void *arg, uint64_t number)
 {
-    struct sim_node *n = arg;
     (void)s, (void)number;
-    if (disk_has_failed(sim_disk_base(n->disk))) {
-        wal_failed(n);
-    } else {
-        sim_node_at(n, MONITOR_EVERY, monitor, n, 0, NULL);
-    }
+    wal_failed(arg);
 }
 
 static void wal_goes_on(struct sim_node *n)
@@ -290,6 +285,9 @@ static void job_run(struct sim *s, void *arg, uint64_t number)
     struct sim_node *n = arg;
     struct job *job = (struct job *)(uintptr_t)number;
     job->run(job);
+    if (disk_has_failed(sim_disk_base(n->disk))) {
+        sim_node_at(n, MONITOR_EVERY - s->now % MONITOR_EVERY, monitor_finds_failure, n, 0, NULL);
+    }
     if (!sim_disk_is_dead(n->disk)) {
         sim_node_at(n, sim_range(s, SIM_US, 20 * SIM_US), job_done, n, number, NULL);
     }
@@ -586,7 +584,6 @@ void sim_node_start(struct sim_node *n)
             s->app->node_up(s, n);
         }
         sim_net_node_up(n);
-        sim_node_at(n, MONITOR_EVERY, monitor, n, 0, NULL);
         sim_node_wake(n, 0);
         sim_check_node(n);
     } else {
