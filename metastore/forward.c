@@ -52,7 +52,7 @@ void forward_turn(struct metastore *m, uint64_t at)
     if (ahead < f->ahead_bytes && (ahead > 0 || !list_is_empty(&f->line))) {
         f->moved_at = at;
     }
-    while (!list_is_empty(&f->line) && net_has_room(host_net(m->host), f->node, LANE_BULK, &f->sender, 0)) {
+    while (!list_is_empty(&f->line) && net_has_turn(host_net(m->host), f->node, LANE_BULK, &f->sender)) {
         send_oldest(m, at);
     }
     f->ahead_bytes = bytes_ahead(m, &f->sender);

@@ -9,9 +9,12 @@
 #include "node/base/limits.h"
 #include "node/base/minmax.h"
 
+enum { NET_TURN_MIN = NET_BURST_MIN / 2 };
+
 // One sender's place in one lane. A zeroed one has sent nothing.
 struct net_sender {
-    uint64_t end;  // The value of net_progress.taken at which its last frame has left.
+    uint64_t end;    // The value of net_progress.taken at which its last frame has left.
+    uint64_t start;  // For net_has_turn: the value at which its latest row of frames begins to leave.
 };
 
 // What the lane carries in about 10 ms.
@@ -45,6 +48,21 @@ static inline bool net_has_room(struct net *n, uint32_t node, enum net_lane lane
     n->await_progress(n, node, lane);
     return net_bytes_ahead(n, node, lane, sender) + gathered <
            burst;  // Another thread may have written meanwhile.
+}
+
+// As net_has_room, for a sender that does not gather its small frames. Behind a burst of others, even the
+// smallest frame would end its turn. So its frames may follow each other until they have NET_TURN_MIN bytes.
+static inline bool net_has_turn(struct net *n, uint32_t node, enum net_lane lane, struct net_sender *sender)
+{
+    if (n->progress) {
+        const uint64_t end = n->progress(n, node, lane).taken + n->queued(n, node, lane);
+        if (sender->end != end) {
+            sender->start = end;
+        } else if (end - sender->start < NET_TURN_MIN) {
+            return true;
+        }
+    }
+    return net_has_room(n, node, lane, sender, 0);
 }
 
 // Call it after each frame.

@@ -231,7 +231,7 @@ static bool has_room(struct carrier_link *link, const struct carrier_run *r)
     const struct carrier_service *service = link->carrier->service;
     struct net *net = link->carrier->net;
     if (service->put_envelope == NULL) {
-        return net_has_room(net, link->node, service->lane, sender_of(link, r), 0);
+        return net_has_turn(net, link->node, service->lane, sender_of(link, r));
     }
     if (r == NULL || !net->is_connected(net, link->node, service->lane) ||
         net->queued(net, link->node, service->lane) <= service->lane_bytes_max) {

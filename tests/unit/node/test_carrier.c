@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/session node/queue/fifo node/base consensus consensus/raft consensus/solo consensus/wal
-// The carrier's frames: both layouts, damaged ones, and the bounds of reassembly. test_queue_lane.c has runs,
-// and test_session_cluster.c has packets that wait for a link.
+// The carrier's frames: both layouts, damaged ones, the bounds of reassembly, and their turns at a full lane.
+// test_queue_lane.c has runs, and test_session_cluster.c has packets that wait for a link.
 #include "tests/unit/node/carrier_services.h"
 #include "tests/unit/suite.h"
 
@@ -272,6 +272,97 @@ START_TEST(runs_are_bounded_in_number_and_in_bytes)
 }
 END_TEST
 
+// ---- a full lane ----
+
+enum { FRAME_HEAD = 40, LARGE_PARTS = 4 };
+
+static struct {
+    uint64_t taken;
+    size_t queued;
+} narrow;
+
+static enum rc narrow_send(struct net *n, uint32_t node, enum net_lane lane, enum frame_type type,
+                           struct span envelope_bytes, const struct iovec *raw, int raw_count, bool raw_crc)
+{
+    narrow.queued += FRAME_HEAD;
+    for (int i = 0; i < raw_count; i++) {
+        narrow.queued += raw[i].iov_len;
+    }
+    return RC_OK;
+}
+
+static size_t narrow_queued(struct net *n, uint32_t node, enum net_lane lane)
+{
+    return narrow.queued;
+}
+
+static struct net_progress narrow_progress(struct net *n, uint32_t node, enum net_lane lane)
+{
+    return (struct net_progress){.taken = narrow.taken, .burst = NET_BURST_MIN};
+}
+
+static void narrow_await_progress(struct net *n, uint32_t node, enum net_lane lane)
+{
+}
+
+static void narrow_start(void)
+{
+    narrow.taken = narrow.queued = 0;
+    services.net.send = narrow_send;
+    services.net.queued = narrow_queued;
+    services.net.progress = narrow_progress;
+    services.net.await_progress = narrow_await_progress;
+}
+
+// The socket takes all that waits, and another worker adds `others` bytes. Returns what this one then adds.
+static size_t narrow_turn(size_t others)
+{
+    narrow.taken += narrow.queued;
+    narrow.queued = others;
+    stream_links_flush(services.streams);
+    return narrow.queued - others;
+}
+
+static void queue_packet(uint64_t stream, size_t bytes)
+{
+    static const uint8_t zeros[LARGE_PARTS * NET_BURST_MIN];
+    const struct stream_head_wire head = {.kind = PACKET_PUBLISH, .stream = stream};
+    packet_send(services.streams, (struct stream_address){.node = 2},
+                packet_of_bytes(&head, span_of(zeros, bytes)));
+}
+
+START_TEST(small_packets_that_pass_do_not_take_the_turns_of_a_large_one)
+{
+    narrow_start();
+    queue_packet(1, (size_t)LARGE_PARTS * NET_BURST_MIN);
+    narrow_turn(NET_BURST_MIN);  // From now on the lane is known to be full, so small packets pass.
+    for (int turn = 1; turn < LARGE_PARTS; turn++) {
+        queue_packet(2, 0);
+        queue_packet(3, 0);
+        ck_assert_uint_eq(narrow_turn(NET_BURST_MIN), 3 * FRAME_HEAD + NET_BURST_MIN);
+    }
+    ck_assert(!carrier_has_unsent(&services.streams->carrier));
+}
+END_TEST
+
+// In the second run nobody else uses the lane.
+START_TEST(a_turn_of_small_packets_carries_between_half_a_burst_and_a_burst)
+{
+    enum { BYTES = 100 };
+    narrow_start();
+    for (int i = 0; i < 1000; i++) {
+        queue_packet(1, BYTES);
+    }
+    for (int turn = 0; turn < 3; turn++) {
+        const size_t added = narrow_turn(_i == 0 ? NET_BURST_MIN : 0);
+        ck_assert_uint_ge(added, NET_BURST_MIN / 2);
+        ck_assert_uint_lt(added, NET_BURST_MIN + FRAME_HEAD + BYTES);
+        stream_links_flush(services.streams);  // Asking again gains nothing.
+        ck_assert_uint_eq(narrow.queued, added + (_i == 0 ? NET_BURST_MIN : 0));
+    }
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("carrier");
@@ -289,5 +380,7 @@ int main(void)
     tcase_add_loop_test(tests, what_has_arrived_of_a_packet_is_charged_until_it_ends, 0, 4);
     tcase_add_loop_test(tests, what_has_arrived_is_freed_when_the_sender_has_a_new_connection, 0, 2);
     tcase_add_loop_test(tests, runs_are_bounded_in_number_and_in_bytes, 0, 2);
+    tcase_add_test(tests, small_packets_that_pass_do_not_take_the_turns_of_a_large_one);
+    tcase_add_loop_test(tests, a_turn_of_small_packets_carries_between_half_a_burst_and_a_burst, 0, 2);
     return suite_run("carrier", tests);
 }
