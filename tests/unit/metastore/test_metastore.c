@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: metastore node/base proto consensus consensus/raft consensus/solo gen
 // The metadata store as its callers see it: commands and fences.
+#include "consensus/host/net_room.h"
 #include "node/base/steps.h"
 #include "node/base/turn.h"
 #include "tests/unit/metastore/metastore_nodes.h"
@@ -284,6 +285,61 @@ START_TEST(many_answers_are_given_in_several_turns)
 }
 END_TEST
 
+// A bulk lane whose socket takes bytes only when the test says so.
+static struct {
+    uint64_t taken;
+    size_t queued;
+} bulk;
+
+enum { COMMAND_FRAME_BYTES = 128 };  // What the lane counts for each command.
+
+static enum rc bulk_send(struct net *n, uint32_t node, enum net_lane lane, enum frame_type type,
+                         struct span envelope, const struct iovec *raw, int raw_count, bool raw_crc)
+{
+    bulk.queued += lane == LANE_BULK ? COMMAND_FRAME_BYTES : 0;
+    return fake_send(n, node, lane, type, envelope, raw, raw_count, raw_crc);
+}
+
+static size_t bulk_queued(struct net *n, uint32_t node, enum net_lane lane)
+{
+    return bulk.queued;
+}
+
+static struct net_progress bulk_progress(struct net *n, uint32_t node, enum net_lane lane)
+{
+    return (struct net_progress){.taken = bulk.taken, .burst = NET_BURST_MIN};
+}
+
+static void bulk_await_progress(struct net *n, uint32_t node, enum net_lane lane)
+{
+}
+
+START_TEST(small_commands_share_a_turn_at_a_full_lane)
+{
+    enum { TURNS = 3, COMMANDS = TURNS * NET_TURN_MIN / COMMAND_FRAME_BYTES };
+    static struct answer answers[COMMANDS];
+    struct net *net = &w.node[2].host.net;
+    net->send = bulk_send;
+    net->queued = bulk_queued;
+    net->progress = bulk_progress;
+    net->await_progress = bulk_await_progress;
+    bulk.queued = NET_BURST_MIN;  // Another sender keeps a burst in front of the commands.
+    for (int i = 0; i < COMMANDS; i++) {
+        put(&answers[i], 2, 0, "q", META_IF_ANY);
+    }
+    for (int turn = 0; turn < TURNS; turn++) {
+        pump();
+        ck_assert_uint_eq(bulk.queued - NET_BURST_MIN, NET_TURN_MIN);
+        bulk.taken += bulk.queued;  // The socket takes all that waits, and the other sender is first again.
+        bulk.queued = NET_BURST_MIN;
+    }
+    for (int i = 0; i < COMMANDS; i++) {
+        ck_assert(answers[i].is_there);
+        ck_assert_int_eq(answers[i].result.rc, RC_OK);
+    }
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("metastore");
@@ -304,6 +360,7 @@ int main(void)
     tcase_add_test(t, a_leader_without_a_majority_passes_no_fence);
     tcase_add_test(t, a_minority_is_told_nothing_and_forgets_nothing);
     tcase_add_test(t, many_answers_are_given_in_several_turns);
+    tcase_add_test(t, small_commands_share_a_turn_at_a_full_lane);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);
