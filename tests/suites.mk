@@ -17,9 +17,11 @@ links_of = $(foreach d,$(call with_world,$(shell sed -n 's|^// links: *||p' $(1)
 $(B)/obj/tests/unit/%.o: WARN += -Wno-unused-parameter
 # The tests' own code is slow to optimise and gains nothing by it. What they test is compiled as it is shipped.
 $(B)/obj/tests/unit/%.o: CFLAGS_ALL += $(if $(filter -O2,$(OPT)),-Og)
+# Each program would hold its own copy of the debug information, which is four fifths of its size.
+UNIT_LDFLAGS = $(if $(filter -O2,$(OPT)),-Xlinker --strip-debug)
 $(B)/tests/unit/%: $(B)/obj/tests/unit/%.o $$(call links_of,tests/unit/$$*.c) | $(PB_H)
 	@mkdir -p $(@D)
-	$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(filter %.a,$^) -Wl,--end-group $(LIBS_ALL) $(CHECK_LIBS)
+	$(CC) $(LDFLAGS_ALL) $(UNIT_LDFLAGS) -o $@ $< -Wl,--start-group $(filter %.a,$^) -Wl,--end-group $(LIBS_ALL) $(CHECK_LIBS)
 
 unit-programs: $(UNIT_BIN)
 
@@ -30,8 +32,8 @@ PYTEST = WARREN_BUILD=$(BUILD_PATH) /usr/bin/python3 -m pytest -q --dist loadgro
 .PHONY: check test-slow test-long asan-unit previous-release releases
 
 unit: short-test-deps
-	@$(SUBMAKE) programs unit-programs
-	@$(PYTEST) -n $(TEST_JOBS) tests/unit
+	@$(SUBMAKE) programs $(or $(FILES:%.c=$(B)/%),unit-programs)
+	@$(PYTEST) -n $(TEST_JOBS) $(or $(FILES),tests/unit)
 
 # The inner loop: build, lint and unit tests.
 check: export WERROR = -Werror
@@ -112,18 +114,24 @@ sanitized: test-deps
 	@$(SUBMAKE) releases $(ALL_PROGRAMS)
 	@$(PYTEST) -n $(TEST_JOBS)
 
-ASAN = B=build/asan SAN=address,undefined OPT="-O1 -g"
+# A sanitizer's report needs only the function names and lines of -g1.
+ASAN = B=build/asan SAN=address,undefined OPT="-O1 -g1"
 asan:
 	@$(MAKE) --no-print-directory $(ASAN) sanitized
 # These never wait, so more jobs would only bring the longest nearer to its time limit.
 asan-unit:
 	@$(MAKE) --no-print-directory $(ASAN) TEST_JOBS=$$(($$(nproc) + 1)) unit
-# What changes with each commit: a share of the short process tests on disturbed nodes, new seeds, and a share
-# of the slow tests.
+# What changes with each commit: a share of the unit tests under AddressSanitizer, a share of the short process
+# tests on disturbed nodes, new seeds, and a share of the slow tests.
 SAMPLE ?= $(shell git rev-parse HEAD)
+SAMPLE_NUMBER = $(firstword $(shell echo $(SAMPLE) | cksum))
 ONE_IN ?= 16
 SLOW_ONE_IN ?= 3
-.PHONY: test-jitter jitter-run sim-sample slow-sample
+.PHONY: unit-sample test-jitter jitter-run sim-sample slow-sample
+# Every fourth program. Only those are built, since a sanitized program of a whole node is large.
+UNIT_SAMPLE = $(shell printf '%s\n' $(sort $(UNIT_SRC)) | awk '(NR + $(SAMPLE_NUMBER)) % 4 == 0')
+unit-sample:
+	@$(MAKE) --no-print-directory asan-unit FILES="$(UNIT_SAMPLE)"
 test-jitter:
 	@$(MAKE) --no-print-directory $(ASAN) jitter-run
 jitter-run: short-test-deps
@@ -133,10 +141,10 @@ jitter-run: short-test-deps
 slow-sample:
 	@$(MAKE) --no-print-directory test-slow PYTEST_FLAGS="$(PYTEST_FLAGS) --one-in=$(SLOW_ONE_IN) --sample-key=slow-$(SAMPLE)"
 sim-sample:
-	@$(MAKE) --no-print-directory sim SEEDS=300 FIRST=$$(echo $(SAMPLE) | cksum | cut -d' ' -f1)
+	@$(MAKE) --no-print-directory sim SEEDS=300 FIRST=$(SAMPLE_NUMBER)
 # A node runs faster under Clang's ThreadSanitizer than under GCC's. Even so, a cluster keeps a core busy.
 # Warnings are left to the ordinary build.
-TSAN = B=build/tsan-clang SAN=thread OPT="-O1 -g" CC=clang WARN=-w
+TSAN = B=build/tsan-clang SAN=thread OPT="-O1 -g1" CC=clang WARN=-w
 tsan: releases
 	@tests/install-deps clang libclang-rt-dev
 	@$(MAKE) --no-print-directory $(TSAN) TEST_JOBS=$$(($$(nproc) + 1)) sanitized

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 import sandbox
-from commands import run
+from commands import make_variable, run
 from sample import is_chosen, log_level
 
 PYTEST = (sys.executable, "-m", "pytest", "-q", "-p", "sample")
@@ -17,6 +17,21 @@ def test_commits_take_turns_over_all_files():
     samples = [frozenset(name for name in names if is_chosen(name, key, 16)) for key in range(200)]
     assert len(set(samples)) == 200 and all(0 < len(sample) < 30 for sample in samples)
     assert frozenset.union(*samples) == set(names)
+
+
+def test_commits_take_turns_over_the_quarters_of_the_unit_programs():
+    every = make_variable("UNIT_SRC").split()
+    samples = {tuple(make_variable("UNIT_SAMPLE", f"SAMPLE={key}").split()) for key in "abcdefgh"}
+    assert len(samples) == 4 and sorted(sum(samples, ())) == sorted(every)
+    assert max(map(len, samples)) - min(map(len, samples)) <= 1
+
+
+def test_only_the_unit_programs_of_the_sample_are_linked_and_run(tmp_path):
+    chosen = make_variable("UNIT_SAMPLE", "SAMPLE=a").split()
+    plan = run("make", "--dry-run", "unit-sample", "SAMPLE=a", f"ASAN=B={tmp_path}")
+    built = re.findall(rf" {tmp_path}/(tests/unit/\S+)", plan)
+    assert [f"{name}.c" for name in built] == chosen and "unit-programs" not in plan
+    assert re.findall(r" (tests/unit\S*)", plan.splitlines()[-1]) == chosen
 
 
 def test_only_the_chosen_files_are_collected():
