@@ -31,8 +31,10 @@ SUBMAKE = $(MAKE) --no-print-directory -s -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(O
 PYTEST = WARREN_BUILD=$(BUILD_PATH) /usr/bin/python3 -m pytest -q --dist loadgroup $(PYTEST_FLAGS)
 .PHONY: check test-slow test-long asan-unit previous-release releases
 
+# If FILES names anything but sources, such as a folder, all programs are built, so that no stale one runs.
+CHOSEN_UNIT_BIN = $(if $(filter-out $(UNIT_SRC),$(FILES)),,$(FILES:%.c=$(B)/%))
 unit: short-test-deps
-	@$(SUBMAKE) programs $(or $(FILES:%.c=$(B)/%),unit-programs)
+	@$(SUBMAKE) programs $(or $(CHOSEN_UNIT_BIN),unit-programs)
 	@$(PYTEST) -n $(TEST_JOBS) $(or $(FILES),tests/unit)
 
 # The inner loop: build, lint and unit tests.

@@ -34,6 +34,12 @@ def test_only_the_unit_programs_of_the_sample_are_linked_and_run(tmp_path):
     assert re.findall(r" (tests/unit\S*)", plan.splitlines()[-1]) == chosen
 
 
+def test_all_unit_programs_are_built_for_files_that_are_named_in_another_way(tmp_path):
+    source = "tests/unit/base/test_series.c"
+    for files in "tests/unit/base", f"./{source}", f"{source}::unit", f"{source} tests/unit/node":
+        assert " unit-programs" in run("make", "--dry-run", "unit", f"B={tmp_path}", f"FILES={files}")
+
+
 def test_only_the_chosen_files_are_collected():
     def collected(*options):
         lines = run(*PYTEST, "--noconftest", "-p", "programs", "--collect-only", "tests/unit/base", *options,
