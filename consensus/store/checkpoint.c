@@ -4,12 +4,14 @@
 // not in it did not exist then.
 //
 // The file is a stream cut into pages of 4 KiB, each {crc over the rest, used bytes, bytes}. Stream: header
-// {magic, version, seq, count}, then `count` lines of {fixed part, encoded config of the snapshot}.
+// {magic, version, seq, count}, then `count` lines of {fixed part, encoded config of the snapshot}. A line
+// with FLAG_TERM_ENDS goes on with {count, that many of struct term_end}.
 #include "consensus/store/core.h"
 #include "node/base/reader.h"
 #include <stdio.h>
 
-enum { PAGE_BYTES = 4096, PAGE_HEAD = 8, CHECKPOINT_VERSION = 2, FLAG_HAS_LIVE = 1, FLAG_AMNESIAC = 2 };
+enum { PAGE_BYTES = 4096, PAGE_HEAD = 8, CHECKPOINT_VERSION = 3, CHECKPOINT_VERSION_WITHOUT_TERMS = 2 };
+enum { FLAG_HAS_LIVE = 1, FLAG_AMNESIAC = 2, FLAG_TERM_ENDS = 4 };
 #define CHECKPOINT_MAGIC 0x3153505552475f57u
 #define CHECKPOINT_BYTES_MAX ((size_t)4 << 30)
 
@@ -19,7 +21,32 @@ void checkpoint_name(uint64_t seq, char *out, size_t size)
     assert(n > 0 && (size_t)n < size);
 }
 
-void checkpoint_add(struct buf *to, const struct glog *g, uint64_t dense_last)
+void store_record_replaced(struct store *s)
+{
+    atomic_store_explicit(&s->shared_records_replaced, true, memory_order_relaxed);
+}
+
+bool store_records_replaced(const struct store *s)
+{
+    return atomic_load_explicit(&s->shared_records_replaced, memory_order_relaxed);
+}
+
+static void add_term_ends(struct buf *to, const struct glog *g)
+{
+    const size_t at = to->len;
+    uint32_t count = 0;
+    buf_u32(to, 0);
+    for (uint32_t i = 0; i < g->runs_count; i++) {
+        if (i + 1 == g->runs_count || g->runs[i + 1].term != g->runs[i].term) {
+            buf_u64(to, g->runs[i].term);
+            buf_u64(to, run_last(&g->runs[i]));
+            count++;
+        }
+    }
+    memcpy(to->ptr + at, &count, sizeof(count));
+}
+
+static void add_line(struct buf *to, const struct glog *g, bool has_term_ends)
 {
     const struct snapshot *s = g->snapshot;
     struct config config = {0};
@@ -32,10 +59,10 @@ void checkpoint_add(struct buf *to, const struct glog *g, uint64_t dense_last)
     buf_u64(to, g->hard_state.vote);
     buf_u64(to, s == NULL ? 0 : s->index);
     buf_u64(to, s == NULL ? 0 : s->term);
-    buf_u64(to, dense_last);
+    buf_u64(to, g->runs_count == 0 ? 0 : run_last(&g->runs[g->runs_count - 1]));
     buf_u64(to, g->segment_floor);
     buf_u8(to, (uint8_t)((s != NULL && s->live_count > 0 ? FLAG_HAS_LIVE : 0) |
-                         (g->is_amnesiac ? FLAG_AMNESIAC : 0)));
+                         (g->is_amnesiac ? FLAG_AMNESIAC : 0) | (has_term_ends ? FLAG_TERM_ENDS : 0)));
     buf_u64(to, config.index);
     const size_t at = to->len;  // Of the configuration's str16.
     buf_u16(to, 0);
@@ -44,21 +71,30 @@ void checkpoint_add(struct buf *to, const struct glog *g, uint64_t dense_last)
     }
     const uint16_t len = (uint16_t)(to->len - at - sizeof(len));
     memcpy(to->ptr + at, &len, sizeof(len));
+    if (has_term_ends) {
+        add_term_ends(to, g);
+    }
+}
+
+void checkpoint_add(struct buf *to, const struct glog *g)
+{
+    add_line(to, g, store_records_replaced(g->worker->store));
 }
 
 void checkpoint_add_lost(struct buf *to)
 {
     const struct glog nobody = {.is_amnesiac = true};
-    checkpoint_add(to, &nobody, 0);
+    add_line(to, &nobody, false);
 }
 
-enum rc checkpoint_write(struct disk *d, uint64_t seq, struct span lines, uint32_t count)
+enum rc checkpoint_write(struct store *s, uint64_t seq, struct span lines, uint32_t count)
 {
     struct buf stream, file;
     buf_init(&stream);
     buf_init(&file);
     buf_u64(&stream, CHECKPOINT_MAGIC);
-    buf_u32(&stream, CHECKPOINT_VERSION);
+    // The setting is never turned off, so this version covers the lines, which were made earlier.
+    buf_u32(&stream, store_records_replaced(s) ? CHECKPOINT_VERSION : CHECKPOINT_VERSION_WITHOUT_TERMS);
     buf_u64(&stream, seq);
     buf_u32(&stream, count);
     buf_span_bytes(&stream, lines);
@@ -74,7 +110,7 @@ enum rc checkpoint_write(struct disk *d, uint64_t seq, struct span lines, uint32
     }
     char name[SEGMENT_PATH_MAX];
     checkpoint_name(seq, name, sizeof(name));
-    enum rc rc = disk_replace(d, "seg", name, buf_span(&file));
+    enum rc rc = disk_replace(s->config.disk, "seg", name, buf_span(&file));
     buf_deinit(&stream);
     buf_deinit(&file);
     return rc;
@@ -82,12 +118,12 @@ enum rc checkpoint_write(struct disk *d, uint64_t seq, struct span lines, uint32
 
 enum rc checkpoint_write_full(struct store *s, uint64_t seq, struct span lines, uint32_t count)
 {
-    enum rc rc = checkpoint_write(s->config.disk, seq, lines, count);
+    enum rc rc = checkpoint_write(s, seq, lines, count);
     if (rc == RC_NO_SPACE && reserve_release(s)) {
-        rc = checkpoint_write(s->config.disk, seq, lines, count);
+        rc = checkpoint_write(s, seq, lines, count);
     }
     if (rc == RC_NO_SPACE && reserve_release_last(s, lines.len)) {
-        rc = checkpoint_write(s->config.disk, seq, lines, count);
+        rc = checkpoint_write(s, seq, lines, count);
     }
     if (rc == RC_NO_SPACE) {
         reserve_restore_last(s);
@@ -122,6 +158,9 @@ static enum rc line_read(struct reader *r, uint32_t version, struct checkpoint_l
     l->is_amnesiac = flags & FLAG_AMNESIAC;
     uint64_t config_index = reader_u64(r);
     struct span config = reader_str16(r);
+    l->has_term_ends = flags & FLAG_TERM_ENDS;
+    const size_t terms_count = l->has_term_ends ? reader_u32(r) : 0;
+    l->term_ends = reader_span(r, terms_count * sizeof(struct term_end));
     l->config.count = 0;
     enum rc rc = r->is_bad ? RC_CORRUPT : config.len == 0 ? RC_OK : config_decode(config, &l->config);
     l->config.index = config_index;

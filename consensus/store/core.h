@@ -131,8 +131,9 @@ static inline uint64_t glog_window_ref(const struct glog *g, uint64_t index)
 // An arena_keep_fn over a store_worker: the group's machine has not been given this record yet.
 bool store_worker_keeps(void *ctx, const uint8_t *record);
 
-// Lays down the truncate record for the current snapshot, which was received.
-void glog_record_install(struct glog *g);
+// Lays down the truncate records for the current snapshot, which was received and has replaced the entries
+// above `kept`.
+void glog_record_install(struct glog *g, uint64_t kept);
 
 enum glog_where { WHERE_NOWHERE, WHERE_CHUNK, WHERE_RUN };
 // Where `index` is: *ref or *run is set.
@@ -352,6 +353,7 @@ struct store {
     _Atomic uint64_t shared_next_segment;  // Relaxed: only the number matters.
     _Atomic bool shared_keeps_in_place;    // Relaxed: store_keep_in_place.
     _Atomic bool shared_has_offers;        // Relaxed: store_enable_offers.
+    _Atomic bool shared_records_replaced;  // Relaxed: store_record_replaced.
     _Atomic uint32_t shared_compactions;   // Relaxed: those in progress, which divide the node's budget.
     struct sorting sorting;
     uint64_t part_bytes;  // A received snapshot is split into segments of this size (parts.c).
@@ -438,6 +440,11 @@ static inline bool rc_is_damage(enum rc rc)
 }
 
 // checkpoint.c
+bool store_records_replaced(const struct store *s);
+struct term_end {
+    uint64_t term;
+    uint64_t last;  // The last index of that term in segments.
+};
 struct checkpoint_line {
     uint64_t group;
     uint64_t replica_id;  // 0: not known (version 1).
@@ -449,10 +456,12 @@ struct checkpoint_line {
     bool has_live;  // The snapshot has a live set (else its header need not be read).
     bool is_amnesiac;
     struct config config;  // The snapshot's; count 0 without one.
+    bool has_term_ends;     // Only in version 3.
+    struct span term_ends;  // struct term_end, not aligned. Valid during the call.
 };
-void checkpoint_add(struct buf *lines, const struct glog *g, uint64_t dense_last);
+void checkpoint_add(struct buf *lines, const struct glog *g);
 void checkpoint_add_lost(struct buf *lines);  // Of group 0: the store is damaged as a whole.
-MUST_USE enum rc checkpoint_write(struct disk *d, uint64_t seq, struct span lines, uint32_t count);
+MUST_USE enum rc checkpoint_write(struct store *s, uint64_t seq, struct span lines, uint32_t count);
 // The same on a disk that may be full: with the room of the reserves.
 MUST_USE enum rc checkpoint_write_full(struct store *s, uint64_t seq, struct span lines, uint32_t count);
 void checkpoint_remove(struct disk *d, uint64_t seq);

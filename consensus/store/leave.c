@@ -70,7 +70,7 @@ static void list_groups(struct job *job)
     const struct glog *g = NULL;
     for (uint32_t i = 0; i < max && (g = map_cursor_next(&l->unlisted)) != NULL; i++) {
         if (!g->is_unwritten) {
-            checkpoint_add(&l->lines, g, g->runs_count == 0 ? 0 : run_last(&g->runs[g->runs_count - 1]));
+            checkpoint_add(&l->lines, g);
             l->lines_count++;
         }
     }

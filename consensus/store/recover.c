@@ -79,6 +79,7 @@ static struct store *store_create(const struct store_config *config)
     s->shared_next_segment = 1;
     s->shared_keeps_in_place = config->keeps_in_place && !config->is_salvage;
     s->shared_has_offers = config->has_offers;
+    s->shared_records_replaced = config->records_replaced;
     s->shared_file_bytes = config->wal_file_bytes_min != 0 ? config->wal_file_bytes_min : config->wal_file_bytes;
     s->part_bytes = config->wal_file_bytes;
     sort_init(s);
@@ -166,6 +167,7 @@ static void recovery_deinit(struct recovery *r)
     struct finding *f;
     while ((f = map_next(&r->groups, &pos, NULL, NULL)) != NULL) {
         buf_deinit(&f->line_config);
+        buf_deinit(&f->term_ends);
         free(f->terms);
         buf_deinit(&f->damaged);
         free(f->configs);

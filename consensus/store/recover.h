@@ -26,6 +26,9 @@ struct finding {
     struct buf line_config;  // Encoded.
     uint64_t line_config_index;
     uint64_t dense_last;
+    bool has_term_ends;       // Of the checkpoint's line, as is the next.
+    struct buf term_ends;     // struct term_end
+    uint64_t truncated_from;  // The lowest index of finding_truncate, or UINT64_MAX.
     struct term_run *terms;  // Of the window's entries.
     uint32_t terms_count;
     uint32_t terms_cap;
@@ -86,6 +89,8 @@ static inline bool finding_is_salvaged(const struct finding *f)
 }
 // Drops what is known of indexes >= from, from every part of the finding.
 void finding_cut(struct finding *f, uint64_t from);
+// The same for entries that were replaced. Their runs then do not count below a snapshot either.
+void finding_truncate(struct finding *f, uint64_t from);
 uint64_t recover_u64_at(const struct buf *b, size_t i);  // The i-th of a buf of u64.
 int recover_compare_u64(const void *a, const void *b);   // For qsort.
 

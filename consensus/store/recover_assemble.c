@@ -157,6 +157,22 @@ static uint64_t last_entry_in(const struct segment *s, const struct found_run *r
     return last;
 }
 
+// The last index up to which a run without RUN_COMMITTED has not been replaced. It may lie below the run.
+static uint64_t last_unreplaced(const struct finding *f, const struct run_disk *d)
+{
+    const uint64_t last = min_u64(d->first + d->span, f->truncated_from - 1);
+    if (!f->has_term_ends) {
+        return last;
+    }
+    const struct term_end *ends = (const struct term_end *)(const void *)f->term_ends.ptr;
+    for (size_t i = f->term_ends.len / sizeof(*ends); i > 0; i--) {
+        if (ends[i - 1].term == d->term) {
+            return min_u64(last, ends[i - 1].last);
+        }
+    }
+    return 0;
+}
+
 static void take_runs(struct recovery *r, struct finding *f, const struct found_run *runs, uint32_t count)
 {
     struct glog *g = f->log;
@@ -194,7 +210,7 @@ static void take_runs(struct recovery *r, struct finding *f, const struct found_
             glog_window_drop(g, first, last < snapshot ? last : snapshot);
             continue;
         }
-        last = last < dense_last ? last : dense_last;
+        last = min_u64(last_unreplaced(f, d), dense_last);
         last = last < window_first ? last : window_first - 1;
         if (first <= last) {
             add_pieces(g, &runs[i], first, last);
@@ -240,15 +256,40 @@ static uint64_t window_term(const struct finding *f, uint64_t index)
     return term;
 }
 
-// Whether the log's snapshot came from a leader.
-static bool is_received(const struct glog *g, const struct found_run *runs, uint32_t count)
+// The log's snapshot as it came from a leader, or NULL if it did not.
+static const struct found_run *current_received(const struct glog *g, const struct found_run *runs,
+                                                uint32_t count)
 {
+    if (g->snapshot == NULL) {
+        return NULL;
+    }
     // Not by where it lies: it may have been merged, but then the segment it came in stays until the mark is durable.
     const struct found_run *received = received_of(g, runs, count, SEGMENT_INSTALLED);
     if (received == NULL || received->disk.first != g->snapshot->index) {
         received = received_of(g, runs, count, SEGMENT_MISSED);
     }
-    return received != NULL && received->disk.first == g->snapshot->index;
+    return received != NULL && received->disk.first == g->snapshot->index ? received : NULL;
+}
+
+// No live entry of the old log above this index was kept. A received snapshot's segment has the first that
+// were sent.
+static uint64_t last_kept(const struct glog *g, const struct found_run *runs, uint32_t count)
+{
+    const struct found_run *received = current_received(g, runs, count);
+    uint64_t kept = glog_snapshot_index(g);
+    for (uint32_t i = 0; i < count && received != NULL; i++) {
+        if (runs[i].segment == received->segment && !(runs[i].disk.flags & RUN_SNAPSHOT)) {
+            kept = min_u64(kept, runs[i].disk.first - 1);
+        }
+    }
+    return kept;
+}
+
+// The last index that the checkpoint and the WAL know of.
+static uint64_t last_logged(const struct finding *f)
+{
+    const struct glog *g = f->log;
+    return max_u64(g->window_count > 0 ? g->window_first + g->window_count - 1 : 0, f->dense_last);
 }
 
 // The log goes on behind its snapshot in another history: a snapshot was received, and the mark that makes the log before
@@ -264,7 +305,7 @@ static bool has_foreign_tail(const struct recovery *r, const struct finding *f, 
     if (g->window_count > 0 && g->window_first <= s->index) {
         return g->last >= s->index && window_term(f, s->index) != s->term;
     }
-    if (!is_received(g, runs, count) || s->index <= f->line_snapshot) {
+    if (current_received(g, runs, count) == NULL || s->index <= f->line_snapshot) {
         return false;
     }
     // The checkpoint does not know of it, and without the mark nothing was dropped for it: of the runs that reach it the
@@ -307,18 +348,23 @@ static void assemble(struct recovery *r, struct finding *f, const struct found_r
                   log_group(g->group).text);
         f->is_amnesiac = true;
     }
+    const uint64_t kept = last_kept(g, runs, count);
     if (has_foreign_tail(r, f, runs, count)) {
         keep_files(runs, count);
         // Without a checkpoint, what was appended after the snapshot cannot be told from the other history.
         f->is_cut |= f->is_guessed;
         finding_cut(f, snapshot + 1);
         // Before anything is written behind the snapshot: the next start would find that behind the other history.
-        glog_record_install(g);
+        glog_record_install(g, kept);
+    }
+    // A snapshot that was received, but not recorded, has replaced the old log unless that goes on behind it.
+    const bool is_unrecorded = snapshot > known && last_logged(f) <= snapshot &&
+                               current_received(g, runs, count) != NULL;
+    if (is_unrecorded) {
+        finding_truncate(f, kept + 1);
     }
     take_runs(r, f, runs, count);
-    uint64_t wanted = g->window_count > 0 ? g->window_first + g->window_count - 1 : 0;
-    wanted = wanted > f->dense_last ? wanted : f->dense_last;
-    wanted = wanted > snapshot ? wanted : snapshot;
+    const uint64_t wanted = max_u64(last_logged(f), snapshot);
     g->last = wanted;
     if (g->snapshot != NULL) {
         struct snapshot *s = g->snapshot;
@@ -342,11 +388,11 @@ static void assemble(struct recovery *r, struct finding *f, const struct found_r
         g->last = end;
     }
     // If nothing else names a received snapshot or follows it, a later start could not tell that it is missing.
-    const bool is_unnamed = snapshot > known && wanted == snapshot && !g->awaits_record;
+    const bool is_unnamed = is_unrecorded && !g->awaits_record;
     // After damage that may only seem so, and the record would void entries that salvage can still find.
     const bool is_sound = !f->is_amnesiac && !r->is_corrupt && !r->store->config.is_salvage;
-    if (is_unnamed && is_sound && is_received(g, runs, count)) {
-        glog_record_install(g);
+    if (is_unnamed && is_sound) {
+        glog_record_install(g, kept);
     }
 }
 

@@ -7,6 +7,7 @@
 // (recover_assemble.c).
 #include "consensus/store/recover.h"
 #include "node/base/log_names.h"
+#include "node/base/minmax.h"
 #include "node/base/reader.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -20,6 +21,7 @@ static struct finding *finding_of(struct recovery *r, uint64_t group)
         f = mem_zalloc(sizeof(*f));
         f->log = glog_create(store_worker_of(r->store, group), group);
         f->log->segment_floor = 0;
+        f->truncated_from = UINT64_MAX;
         buf_init(&f->line_config);
         map_put(&r->groups, group, f);
     }
@@ -50,6 +52,12 @@ void finding_cut(struct finding *f, uint64_t from)
     }
 }
 
+void finding_truncate(struct finding *f, uint64_t from)
+{
+    finding_cut(f, from);
+    f->truncated_from = min_u64(f->truncated_from, from);
+}
+
 // Numbers of segments must stay above every floor ever given out, also when the segments themselves are gone.
 static void raise_floor(struct recovery *r, struct glog *g, uint64_t floor)
 {
@@ -76,6 +84,8 @@ static void on_line(void *ctx, const struct checkpoint_line *l)
     raise_floor(ctx, f->log, l->segment_floor);
     f->line_snapshot = l->snapshot_index;
     f->dense_last = l->dense_last;
+    f->has_term_ends = l->has_term_ends;
+    buf_span_bytes(&f->term_ends, l->term_ends);
     f->has_live = l->has_live;
     f->line_config_index = l->config.index;
     if (l->config.count > 0) {
@@ -472,7 +482,7 @@ enum rc recover_record(void *ctx, const struct wal_recovered *e)
             replay_reset(f);
             f->installed = e->record.index - 1;
         } else {
-            finding_cut(f, e->record.index);
+            finding_truncate(f, e->record.index);
         }
         break;
     case RECORD_TOMBSTONE:

@@ -318,10 +318,14 @@ static void add_runs(struct glog *g, const struct segment_writer *written, struc
     }
 }
 
-void glog_record_install(struct glog *g)
+void glog_record_install(struct glog *g, uint64_t kept)
 {
     const struct snapshot *s = g->snapshot;
     glog_put_control(g, RECORD_TRUNCATE, RECORD_FLAG_INSTALLED, s->index + 1, s->term, (struct span){0});
+    if (store_records_replaced(g->worker->store)) {
+        // This comes second, because alone it would shorten the old log of a start that lacks the snapshot.
+        glog_put_control(g, RECORD_TRUNCATE, 0, kept + 1, 0, (struct span){0});
+    }
     g->awaits_record = true;
 }
 
@@ -358,7 +362,7 @@ static void install(struct glog *g, struct receive *r)
     snapshot_place(snap, s, r->position, r->bytes, r->next_chunk);
     glog_publish_snapshot(g, snap, g->bytes_since);
     RARE_BRANCH(snapshot_is_installed_before_its_record);
-    glog_record_install(g);
+    glog_record_install(g, r->kept);
     segment_release(w, s);
 }
 

@@ -36,6 +36,7 @@ struct store_config {
     bool is_wal_apart;           // `wal/` is on another file system than `seg/`, which then has reserves of its own.
     bool keeps_in_place;         // As after store_keep_in_place.
     bool has_offers;             // As after store_enable_offers.
+    bool records_replaced;       // As after store_record_replaced.
     uint32_t wal_slice_bytes;  // Above this a record is written to the WAL in slices (wal.h, is_large); 0: the default.
     uint64_t random;
     uint8_t cluster_id[16];    // For the WAL (wal_config); zeros until known.
@@ -104,6 +105,9 @@ bool store_is_short(const struct store *s);
 // Any thread. From now on a WAL file that is mostly live becomes part of a segment instead of being copied from. Version
 // 0.3 cannot read such a segment, so it must be unable to open this data directory by then.
 void store_keep_in_place(struct store *s);
+// Any thread. From now on the store records which entries in segments have been replaced (README.md, "Which
+// copy counts"). Its checkpoints then have version 3, which 0.7 cannot read.
+void store_record_replaced(struct store *s);
 struct wal *store_wal(struct store *s);
 
 struct store_snapshot_source {

@@ -96,6 +96,9 @@ static void save_done(struct job *job)
     if (feature_is_enabled(FEATURE_SNAPSHOT_OFFERS, n->level.saved.level)) {
         store_enable_offers(n->store);
     }
+    if (feature_is_enabled(FEATURE_REPLACED_ENTRIES, n->level.saved.level)) {
+        store_record_replaced(n->store);
+    }
 }
 
 static void follow(struct cluster *n, uint32_t level)

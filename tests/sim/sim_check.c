@@ -180,9 +180,19 @@ static void shadow_record(struct sim_node *n, const struct record_disk *d, struc
     }
 }
 
+// The record after that of a received snapshot says which entries the snapshot has replaced. It does not
+// change the log, and what a start makes of it is checked then.
+static bool names_replaced_entries(const struct record_disk *before, const struct record_disk *d)
+{
+    const bool follows_snapshot =
+        before->kind == RECORD_TRUNCATE && (before->flags & RECORD_FLAG_INSTALLED) && before->group == d->group;
+    return follows_snapshot && d->kind == RECORD_TRUNCATE && d->flags == 0 && d->index <= before->index;
+}
+
 static void each_record(struct sim_node *n, const struct wal_submission *w,
                         void (*fn)(struct sim_node *n, const struct record_disk *d, struct span payload))
 {
+    struct record_disk before = {0};
     for (uint32_t i = 0; i < w->ranges_count; i++) {
         struct span left = span_of(w->ranges[i].ptr, w->ranges[i].len);
         while (left.len > 0) {
@@ -192,7 +202,10 @@ static void each_record(struct sim_node *n, const struct wal_submission *w,
                 sim_violation(n->sim, "node %u: a submission holds what is no record", n->id);
                 return;
             }
-            fn(n, &d, span_of(left.ptr + RECORD_HEADER_BYTES, d.len));
+            if (!names_replaced_entries(&before, &d)) {
+                fn(n, &d, span_of(left.ptr + RECORD_HEADER_BYTES, d.len));
+            }
+            before = d;
             left = span_of(left.ptr + size, left.len - (size_t)size);
         }
     }

@@ -15,8 +15,8 @@ from mqtt_raw import Mqtt
 from shovels import ShovelSite
 from stomp_raw import Client as Stomp
 from waiting import wait_until
-from warren import (LEVEL, PREVIOUS_RELEASE, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_LEVELS, Cluster,
-                    build, release_build)
+from warren import (LEVEL, PREVIOUS_RELEASE, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7,
+                    RELEASE_LEVELS, Cluster, build, release_build)
 
 pytestmark = pytest.mark.long
 OLD = "d8922e82"  # The first release whose level can be held.
@@ -222,6 +222,38 @@ def test_a_backlog_is_written_once_only_after_the_level_has_risen():
         with node.connect("n1") as connection:
             deliveries = connection.channel().consume("backlog", auto_ack=True, inactivity_timeout=30)
             assert [body for _, _, body in itertools.islice(deliveries, len(bodies))] == bodies
+
+
+def test_checkpoints_list_terms_only_after_the_level_has_risen():
+    def version_after_a_flush():
+        before = list(data.glob("seg/groups-*"))
+        with node.connect("n1") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for _ in range(30):
+                channel.basic_publish("", "backlog", bytes(100_000))
+        wait_until(lambda: len(list(data.glob("wal/wal-*"))) == 1, "the full WAL files to be flushed")
+        newest = max(data.glob("seg/groups-????????????????"))
+        assert newest not in before
+        return newest.read_bytes()[16]
+
+    release = release_build(RELEASE_0_7)
+    with Cluster(1, "warren.wal_file_bytes = 1MiB\n", env={"WARREN_BUILD": release}) as node:
+        data = Path(node.root, "n1")
+        hold_and_upgrade(node, ["n1"], RELEASE_0_7)
+        node.declare("n1", "backlog", {"x-queue-type": "quorum"})
+        assert version_after_a_flush() == 2
+        run(node, "n1", release)
+        run(node, "n1", build)
+        node.ctl("n1", "enable_feature_flag", "warren_level_9")
+        wait_until(lambda: (data / "identity").read_bytes()[4] == 9, "the level in the identity file")
+        assert version_after_a_flush() == 3
+        run(node, "n1", build, "kill")
+        assert version_after_a_flush() == 3
+        run(node, "n1", build)
+        with node.connect("n1") as connection:
+            deliveries = connection.channel().consume("backlog", auto_ack=True, inactivity_timeout=30)
+            assert [body for _, _, body in itertools.islice(deliveries, 90)] == [bytes(100_000)] * 90
 
 
 def test_0_4_0_reads_its_backlog_after_that_was_sorted():

@@ -49,7 +49,6 @@ struct model {
     bool snapshots_refused;
     uint64_t state_bytes;
     uint64_t size_estimate;
-    uint64_t retired_told;
 };
 
 struct toy_snapshot {
@@ -268,6 +267,7 @@ static void fixture_open(struct fixture *f)
         .harvest_groups = fixture_harvest_groups,
         .removal_piece = fixture_removal_piece,
         .keeps_in_place = fixture_keeps_in_place,
+        .records_replaced = true,
         .random = ++f->random,
         .on_wal_file_closed = on_closed,
         .on_wal_done = on_done,

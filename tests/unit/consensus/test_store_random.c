@@ -146,6 +146,7 @@ static void run_seed(uint64_t seed)
     fixture_reach = seed % 2 == 0 ? 0 : 4096u << (seed / 2 % 4);
     fixture_init(&fx, 1 + (uint32_t)rng_below(&rng, WORKERS_MAX), (64 + rng_below(&rng, 512)) << 10,
                  (32 + rng_below(&rng, 64)) << 10);
+    fx.store->shared_records_replaced = seed % 4 != 0;  // Otherwise only from the next start on, as after an upgrade.
     fx.config.wal_slice_bytes = one_in(3) ? 0 : 256u << rng_below(&rng, 6);
     for (uint64_t g = 1; g <= GROUPS_MAX; g++) {
         fx.models[g].state_bytes = rng_below(&rng, 3000);

@@ -461,7 +461,7 @@ static enum rc rename_overtaken(struct disk *d, const char *from, const char *to
     unsigned long long seq;
     if (overtaken[0] == '\0' && sscanf(to, "seg/groups-%16llx", &seq) == 1) {
         snprintf(overtaken, sizeof(overtaken), "%s", to);
-        ck_assert_int_eq(checkpoint_write(d, seq + 1, (struct span){0}, 0), RC_OK);
+        ck_assert_int_eq(checkpoint_write(fx.store, seq + 1, (struct span){0}, 0), RC_OK);
         fx.store->checkpoint_seq = seq + 1;
     }
     return rename_really(d, from, to);
