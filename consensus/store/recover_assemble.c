@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Start-up, second half: a group's log out of what was found of it.
 //
-// Rules (README.md, "Precedence"): the checkpoint `n` knows every group as of the retirement of WAL file n,
+// Rules (README.md, "Which copy counts"): the checkpoint `n` knows every group as of the flush of WAL file n,
 // and which is the last index in segments (`dense_last`); the WAL from n + 1 on overrides segments. Entry
 // runs of retired files > n do not count (their file is still there), snapshots always do; the highest
 // snapshot of a group is the current one. A committed run is right whatever else claims the same index;
@@ -292,6 +292,18 @@ static uint64_t last_logged(const struct finding *f)
     return max_u64(g->window_count > 0 ? g->window_first + g->window_count - 1 : 0, f->dense_last);
 }
 
+// The term that the checkpoint gives an index above its snapshot, or 0 if it has none.
+static uint64_t checkpoint_term(const struct finding *f, uint64_t index)
+{
+    const struct term_end *ends = (const struct term_end *)(const void *)f->term_ends.ptr;
+    for (size_t i = 0; i < f->term_ends.len / sizeof(*ends); i++) {
+        if (ends[i].last >= index) {
+            return ends[i].term;
+        }
+    }
+    return 0;
+}
+
 // The log goes on behind its snapshot in another history: a snapshot was received, and the mark that makes the log before
 // void did not reach the disk.
 static bool has_foreign_tail(const struct recovery *r, const struct finding *f, const struct found_run *runs,
@@ -307,6 +319,10 @@ static bool has_foreign_tail(const struct recovery *r, const struct finding *f, 
     }
     if (current_received(g, runs, count) == NULL || s->index <= f->line_snapshot) {
         return false;
+    }
+    // The run with that index may be lost, and a replaced one must not answer for it.
+    if (f->has_term_ends) {
+        return s->index <= f->dense_last && checkpoint_term(f, s->index) != s->term;
     }
     // The checkpoint does not know of it, and without the mark nothing was dropped for it: of the runs that reach it the
     // later origin is right.

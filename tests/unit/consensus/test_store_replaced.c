@@ -50,8 +50,7 @@ static void check_entries(uint64_t first)
     }
 }
 
-// Without a loss, the entries from `first` on must be the model's.
-static void restart_after(enum loss loss, uint64_t segment, uint64_t first)
+static void lose(enum loss loss, uint64_t segment)
 {
     char path[SEGMENT_PATH_MAX];
     segment_path(segment, true, path);
@@ -60,6 +59,12 @@ static void restart_after(enum loss loss, uint64_t segment, uint64_t first)
     } else if (loss == MISSING_FILE) {
         ck_assert_int_eq(fx.config.disk->unlink(fx.config.disk, path), RC_OK);
     }
+}
+
+// Without a loss, the entries from `first` on must be the model's.
+static void restart_after(enum loss loss, uint64_t segment, uint64_t first)
+{
+    lose(loss, segment);
     restart();
     if (loss == NO_LOSS) {
         check_entries(first);
@@ -252,7 +257,67 @@ START_TEST(old_entries_do_not_stand_in_for_a_part_after_the_next_snapshot)
 }
 END_TEST
 
+START_TEST(the_first_entry_that_a_snapshot_replaced_does_not_come_back)
+{
+    flush_old_entries();
+    receive(OLD_LAST, 0);
+    go_on_to(_i >= LOSSES ? RECORDED_BY_A_START : AFTER_THE_RECORD);
+    append_many(&fx, GROUP, NEW_TERM, BODY, 1);
+    settle_messages(&fx, GROUP, 2, OLD_LAST);
+    fx.models[GROUP].snapshots_refused = false;
+    request_snapshot(GROUP, OLD_LAST + 1);
+    restart_after(_i % LOSSES, segment_with(1), OLD_LAST + 1);
+}
+END_TEST
+
+START_TEST(a_later_truncation_does_not_bring_back_what_a_snapshot_replaced)
+{
+    flush_old_entries();
+    receive(OLD_LAST, 0);
+    append_many(&fx, GROUP, NEW_TERM, BODY, 2);
+    truncate_from(&fx, GROUP, OLD_LAST + 2);
+    settle(&fx);
+    restart_after(_i, segment_with(6), 1);
+}
+END_TEST
+
+// The snapshot is sealed but not recorded, and the log agrees with it. Entries that seem to follow another
+// term would be cut off, although they were acknowledged.
+START_TEST(old_entries_do_not_make_the_log_behind_a_snapshot_look_foreign)
+{
+    flush_old_entries();
+    truncate_from(&fx, GROUP, 5);
+    flush_entries(NEW_TERM, 12);
+    flush_entries(NEW_TERM, 5);
+    const uint64_t segment = segment_with(5), last = fx.models[GROUP].last;
+    receive(15, 0);
+    fx.models[GROUP].last = last;
+    restart_after(_i, segment, 1);
+}
+END_TEST
+
+// The lost segment ends at the snapshot's index, so it leaves no gap.
+START_TEST(a_foreign_log_behind_a_snapshot_is_cut_although_its_segment_is_lost)
+{
+    flush_old_entries();
+    flush_entries(OLD_TERM, 5);
+    flush_entries(OLD_TERM, 5);
+    const uint64_t segment = segment_with(OLD_LAST + 5);
+    receive(OLD_LAST + 5, 0);
+    lose(_i, segment);
+    restart();
+    check_entries(1);
+}
+END_TEST
+
 // ---- The checkpoint's versions ----
+
+// Version 0.7 would take the terms for the next line.
+static void refuse_term_ends(void *ctx, const struct checkpoint_line *line)
+{
+    (void)ctx;
+    ck_assert(!line->has_term_ends);
+}
 
 START_TEST(below_the_level_a_checkpoint_has_version_2_and_opens)
 {
@@ -261,6 +326,8 @@ START_TEST(below_the_level_a_checkpoint_has_version_2_and_opens)
     truncate_from(&fx, GROUP, 5);
     flush_entries(NEW_TERM, 5);
     ck_assert_uint_eq(checkpoint_version(), 2);
+    const uint64_t seq = store_checkpoint_seq(fx.store);
+    ck_assert_int_eq(checkpoint_read(fx.config.disk, seq, refuse_term_ends, NULL), RC_OK);
     restart();
     check_entries(1);
     roll_file(&fx);
@@ -284,6 +351,10 @@ int main(void)
                         LOSSES * MOMENTS * 4);
     tcase_add_loop_test(t, old_entries_in_the_wal_do_not_stand_in_for_a_part, 0, LOSSES * 2);
     tcase_add_loop_test(t, old_entries_do_not_stand_in_for_a_part_after_the_next_snapshot, 0, LOSSES * 2);
+    tcase_add_loop_test(t, the_first_entry_that_a_snapshot_replaced_does_not_come_back, 0, LOSSES * 2);
+    tcase_add_loop_test(t, a_later_truncation_does_not_bring_back_what_a_snapshot_replaced, 0, LOSSES);
+    tcase_add_loop_test(t, old_entries_do_not_make_the_log_behind_a_snapshot_look_foreign, 0, LOSSES);
+    tcase_add_loop_test(t, a_foreign_log_behind_a_snapshot_is_cut_although_its_segment_is_lost, 0, LOSSES);
     tcase_add_test(t, below_the_level_a_checkpoint_has_version_2_and_opens);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
