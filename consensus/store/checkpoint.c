@@ -78,7 +78,8 @@ static void add_line(struct buf *to, const struct glog *g, bool has_term_ends)
 
 void checkpoint_add(struct buf *to, const struct glog *g)
 {
-    add_line(to, g, store_records_replaced(g->worker->store));
+    // A log that has lost a segment does not know all its terms, and salvage may yet find that segment again.
+    add_line(to, g, store_records_replaced(g->worker->store) && !g->is_amnesiac);
 }
 
 void checkpoint_add_lost(struct buf *to)

@@ -199,6 +199,30 @@ START_TEST(a_lost_segment_that_has_only_replaced_entries_costs_nothing)
 }
 END_TEST
 
+// The checkpoint of a log that has lost a segment must not void the terms that only that segment has.
+START_TEST(salvage_finds_a_segment_that_was_put_back_after_a_checkpoint)
+{
+    flush_old_entries();
+    flush_entries(NEW_TERM, 10);
+    fx.models[GROUP].snapshots_refused = false;
+    request_snapshot(GROUP, fx.models[GROUP].last);
+    roll_file(&fx);
+    const uint64_t segment = segment_with(OLD_LAST + 1);
+    restart_after(DAMAGED_TABLE, segment, 1);
+    roll_file(&fx);
+    fixture_close(&fx);
+    sim_disk_kill(fx.disk);
+    char path[SEGMENT_PATH_MAX];
+    segment_path(segment, true, path);
+    sim_disk_flip_bit(fx.disk, path, 0, 0);
+    struct store_salvaged salvaged;
+    fx.config.random = ++fx.random;
+    ck_assert_int_eq(store_salvage(&fx.config, 0, &salvaged), RC_OK);
+    fixture_open(&fx);
+    check_entries(1);
+}
+END_TEST
+
 // ---- Entries that were replaced by a snapshot ----
 
 enum moment { BEFORE_THE_RECORD, AFTER_THE_RECORD, RECORDED_BY_A_START, AFTER_A_CHECKPOINT, MOMENTS };
@@ -310,7 +334,7 @@ START_TEST(a_foreign_log_behind_a_snapshot_is_cut_although_its_segment_is_lost)
 }
 END_TEST
 
-// ---- The checkpoint's versions ----
+// ---- The formats below and from level 9 ----
 
 // Version 0.7 would take the terms for the next line.
 static void refuse_term_ends(void *ctx, const struct checkpoint_line *line)
@@ -336,6 +360,25 @@ START_TEST(below_the_level_a_checkpoint_has_version_2_and_opens)
 }
 END_TEST
 
+START_TEST(only_from_the_level_on_does_a_second_record_follow_a_received_snapshot)
+{
+    fx.store->shared_records_replaced = _i;
+    flush_old_entries();
+    receive(OLD_LAST, 0);
+    settle(&fx);
+    struct buf record = {0};
+    record_put(&record, GROUP, 1, 0, RECORD_TRUNCATE, 0, 0, (struct span){0});
+    char path[64];
+    snprintf(path, sizeof(path), "wal/wal-%016llx", (unsigned long long)wal_current_seq(store_wal(fx.store)));
+    uint8_t *bytes = NULL;
+    size_t len = 0;
+    ck_assert_int_eq(disk_read_all(fx.config.disk, path, 1 << 20, &bytes, &len), RC_OK);
+    ck_assert_int_eq(memmem(bytes, len, record.ptr, record.len) != NULL, _i);
+    free(bytes);
+    buf_deinit(&record);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("store, replaced entries");
@@ -346,6 +389,7 @@ int main(void)
     tcase_add_loop_test(t, old_entries_do_not_stand_in_for_the_middle_of_the_log, 0, LOSSES);
     tcase_add_loop_test(t, entries_that_were_replaced_twice_do_not_come_back, 0, LOSSES);
     tcase_add_loop_test(t, old_entries_do_not_stand_in_for_live_entries_below_a_snapshot, 0, LOSSES * 2);
+    tcase_add_test(t, salvage_finds_a_segment_that_was_put_back_after_a_checkpoint);
     tcase_add_test(t, a_lost_segment_that_has_only_replaced_entries_costs_nothing);
     tcase_add_loop_test(t, old_entries_do_not_stand_in_for_a_part_of_a_received_snapshot, 0,
                         LOSSES * MOMENTS * 4);
@@ -356,6 +400,7 @@ int main(void)
     tcase_add_loop_test(t, old_entries_do_not_make_the_log_behind_a_snapshot_look_foreign, 0, LOSSES);
     tcase_add_loop_test(t, a_foreign_log_behind_a_snapshot_is_cut_although_its_segment_is_lost, 0, LOSSES);
     tcase_add_test(t, below_the_level_a_checkpoint_has_version_2_and_opens);
+    tcase_add_loop_test(t, only_from_the_level_on_does_a_second_record_follow_a_received_snapshot, 0, 2);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);
