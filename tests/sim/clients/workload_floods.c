@@ -18,8 +18,12 @@ static const uint32_t SIZES[PUBLISHERS] = {6000, 12000, 12000, 60000, 100};
 // stream's large packets to the same node wait behind them (docs/internals/sharing.md).
 static bool may_wait_behind_chunks(const struct client *c)
 {
-    const bool is_relayed = world_last_fault_ns(c->run->world, WORLD_BROKEN_LINK, 0) != 0;
-    return is_relayed && c->index != QUIET && c->style.routes[0]->is_stream;
+    const struct route *route = c->style.routes[0];
+    if (c->index == QUIET || !route->is_stream) {
+        return false;
+    }
+    const uint32_t leader = world_queue_leader(c->run->world, route->vhost, route->key);
+    return leader != c->style.node && world_last_fault_ns(c->run->world, WORLD_BROKEN_LINK, leader) != 0;
 }
 
 static void check_progress(const struct client *c)
