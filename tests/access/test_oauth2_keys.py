@@ -147,7 +147,6 @@ def test_the_issuer_is_checked(box, authority, provider):
         node.await_log(f"the token's iss '{provider.origin}' is not the issuer")
 
 
-@pytest.mark.long
 def test_a_provider_that_fails_is_reported_and_its_keys_keep_working(authority, provider):
     conf = (
         BASE

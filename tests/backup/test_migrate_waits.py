@@ -117,9 +117,9 @@ def test_connections_outlast_a_slow_answer_to_another_request(s, other, warren, 
         assert channel.queue_declare("q", passive=True).method.message_count == 3
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("protocol", ["amqp10", "amqp"])
-@pytest.mark.parametrize("way", ["--to", "--from"])
+@pytest.mark.parametrize("way, protocol", [
+    ("--to", "amqp10"), *(pytest.param(*case, marks=pytest.mark.long)
+                          for case in [("--to", "amqp"), ("--from", "amqp10"), ("--from", "amqp")])])
 def test_a_slow_link_outlasts_the_heartbeats_and_the_time_limit(s, other, warren, way, protocol):
     if protocol == "amqp10" and is_version_3(other):
         pytest.skip("RabbitMQ 3 is spoken to in AMQP 0-9-1 only")
@@ -173,8 +173,8 @@ def test_an_interruption_ends_the_wait_for_a_broker_with_an_alarm(s, other, warr
     assert s.numbers(warren, "q") == list(range(12))
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("listener", ["http", "amqp", "amqps"])
+@pytest.mark.parametrize("listener", ["amqp", pytest.param("amqps", marks=pytest.mark.long),
+                                      pytest.param("http", marks=pytest.mark.long)])
 def test_an_interruption_ends_the_wait_for_a_silent_listener(s, other, listener):
     s.fill(other, "q", "classic", range(3))
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -191,6 +191,7 @@ def test_queues_with_damaged_segments_can_be_deleted_and_made_anew(small_files):
     works(small_files, "broken", [])
 
 
+@pytest.mark.smoke
 def test_force_boot_is_refused_while_another_member_is_there(cluster):
     fill(cluster, "shared")
     await_level(cluster, "shared")

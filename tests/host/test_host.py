@@ -17,7 +17,6 @@ def test_a_node_runs_under_an_address_space_limit(box):
         round_trip(node.start().connect())
 
 
-@pytest.mark.long
 def test_a_full_metadata_store_does_not_blame_the_disk(box):
     if "WARREN_SANITIZED" in os.environ:
         pytest.skip("sanitizers reserve terabytes of address space")
