@@ -79,7 +79,8 @@ static void put_snapshot(struct buf *to, const struct glog_snapshot_info *info, 
 {
     struct buf payload = {0};
     for (uint64_t i = kept + 1; i <= info->index; i++) {
-        fx.models[GROUP].entries[i] = (struct model_entry){.term = NEW_TERM, .len = BODY, .kind = RECORD_ENTRY};
+        fx.models[GROUP].entries[i] =
+            (struct model_entry){.term = NEW_TERM, .len = BODY, .kind = RECORD_ENTRY};
         for (uint64_t at = 0; at < BODY; at++) {
             buf_u8(&payload, payload_byte(GROUP, i, NEW_TERM, at));
         }
@@ -89,7 +90,8 @@ static void put_snapshot(struct buf *to, const struct glog_snapshot_info *info, 
     struct snapshot_header header = {.chunks = 1, .config = info->config};
     buf_bytes(&header.live, live, sizeof(*live));
     snapshot_header_encode(&header, &payload);
-    record_put(to, GROUP, info->index, info->term, RECORD_SNAPSHOT, RECORD_FLAG_HEADER, 0, buf_span(&payload));
+    record_put(to, GROUP, info->index, info->term, RECORD_SNAPSHOT, RECORD_FLAG_HEADER, 0,
+               buf_span(&payload));
     buf_deinit(&header.live);
     buf_deinit(&payload);
 }
@@ -385,7 +387,8 @@ int main(void)
     TCase *t = tcase_create("replaced");
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_set_timeout(t, 60);
-    tcase_add_loop_test(t, old_entries_do_not_stand_in_for_the_end_of_the_log, 0, LOSSES * REPLACEMENTS_COUNT);
+    tcase_add_loop_test(t, old_entries_do_not_stand_in_for_the_end_of_the_log, 0,
+                        LOSSES * REPLACEMENTS_COUNT);
     tcase_add_loop_test(t, old_entries_do_not_stand_in_for_the_middle_of_the_log, 0, LOSSES);
     tcase_add_loop_test(t, entries_that_were_replaced_twice_do_not_come_back, 0, LOSSES);
     tcase_add_loop_test(t, old_entries_do_not_stand_in_for_live_entries_below_a_snapshot, 0, LOSSES * 2);
