@@ -190,6 +190,11 @@ bool raft_peer_wants(const struct replica *r, uint32_t i)
     if (!p || p->is_regressed) {
         return false;
     }
+    // A learner must not be the only survivor with an entry of this term. It could not campaign, and would
+    // refuse its vote to a candidate whose uncommitted configuration has promoted it.
+    if (r->commit < r->lead->term_first && !r->config->members[i].is_voter) {
+        return false;
+    }
     if (p->is_poked || p->round_sent < round_wanted(r->lead)) {
         return true;
     }
