@@ -250,6 +250,14 @@ class Churn(threading.Thread):
             was_deleted = name in self.deleted
             self.deleted.discard(name)
             ok = ch.queue_declare(name, durable=True, arguments=QUORUM)
+            if name in self.late:
+                # It may still have its messages, for which a declare reports zero while it lacks a majority.
+                try:
+                    ok = ch.queue_declare(name, passive=True, arguments={"warren.true-counts": True})
+                except pika.exceptions.ChannelClosedByBroker as e:
+                    if not e.reply_text.endswith("due to timeout"):
+                        raise
+                    return
             if was_deleted and ok.method.message_count: self.errors.append(f"{name} was deleted and comes back with {ok.method.message_count} messages")
             if not was_deleted and ok.method.message_count: return ch.close()  # One of whose end nothing was heard.
             count = self.alive[name] = [0, self.late.pop(name, 0)]
