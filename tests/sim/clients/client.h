@@ -150,6 +150,7 @@ struct client {
     uint32_t held_count;
     struct buf settled;  // A struct held for each delivery that this session has removed from its queue.
     bool has_consumed;   // In this session.
+    bool has_kept_held;  // It has once subscribed while it held deliveries of an earlier subscription.
     bool is_settle_due;
 };
 

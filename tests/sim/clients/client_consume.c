@@ -26,6 +26,7 @@ void client_subscribe(struct client *c)
     ledger_start_reading(&c->run->ledger, &c->reading, starts_over ? 0 : c->reading.next_offset);
     client_log(c, "subscribes to %s with a prefetch of %u", c->style.sink->name, c->style.prefetch);
     c->has_consumed = true;
+    c->has_kept_held |= c->held_count > 0;
     move(c, CONSUMER_STARTING);
     c->style.protocol->subscribe(c);
 }

@@ -32,9 +32,11 @@ static bool has_single_active(const struct sink *sink)
 }
 
 // Elsewhere a new connection may subscribe before the old one has ended, which reorders under any limit.
+// So does a close with the deliveries of two subscriptions. They are more than the next one takes, and what
+// that one returns goes behind the rest (docs/reference/quorum-queues.md, "Order and priorities").
 static void check_order(struct client *c)
 {
-    if (!has_single_active(c->style.sink) || run_has_failed_since(c->run, 0)) {
+    if (!has_single_active(c->style.sink) || run_has_failed_since(c->run, 0) || c->has_kept_held) {
         return;
     }
     for (uint32_t i = 1; i < c->held_count; i++) {
