@@ -32,8 +32,8 @@ static bool has_single_active(const struct sink *sink)
 }
 
 // Elsewhere a new connection may subscribe before the old one has ended, which reorders under any limit.
-// So does a close with the deliveries of two subscriptions. They are more than the next one takes, and what
-// that one returns goes behind the rest (docs/reference/quorum-queues.md, "Order and priorities").
+// So can a close with the deliveries of two subscriptions. The next one may take only a part, and returns it
+// behind the rest. That order lasts, so the check stays off once a client has held such deliveries.
 static void check_order(struct client *c)
 {
     if (!has_single_active(c->style.sink) || run_has_failed_since(c->run, 0) || c->has_kept_held) {
