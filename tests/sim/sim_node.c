@@ -466,6 +466,9 @@ static void add_former(struct sim_node *n, uint32_t slot, const struct store_gro
 {
     struct sim *s = n->sim;
     const struct sim_group *g = &s->groups[slot];
+    if (recovered->is_hiding && recovered->is_amnesiac && recovered->replica_id <= n->former[slot]) {
+        return;  // Damage hides all records of the successor, so the store can only say that state is lost.
+    }
     struct group *group = NULL;
     const struct group_spec spec = {
         .group = g->id,
