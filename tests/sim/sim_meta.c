@@ -60,7 +60,7 @@ struct ask {
     struct sim_node *node;
     uint64_t incarnation;
     uint64_t key;       // Of the outcome.
-    uint64_t acked;     // Fence: what was known when it was asked for.
+    uint64_t acked;     // What was known when it was asked for.
     bool is_final, is_fence;
 };
 
@@ -498,6 +498,19 @@ static void add_op(struct sim *s, struct sim_node *n, struct meta_command *c)
     }
 }
 
+// A replica may take longer to catch up than a request waits, as when its leader's disk has a long line of reads.
+// The last requests are then made again. On a replica that has caught up, they must succeed the first time.
+static void ask_again_if_behind(const struct ask *a)
+{
+    const struct sim_node *n = a->node;
+    if (!a->is_final || !n->is_up || n->incarnation != a->incarnation) {
+        return;
+    }
+    if (sim_parts(n)->meta->fsm.handed < a->acked) {
+        meta_state(n->sim)->final_asked[n->id] = 0;
+    }
+}
+
 static void on_done(void *ctx, const struct meta_result *r)
 {
     struct ask *a = ctx;
@@ -519,6 +532,7 @@ static void on_done(void *ctx, const struct meta_result *r)
             sim_violation(s, "node %u: a command is answered %s", a->node->id, rc_text(r->rc));
         }
         x->unknown++;
+        ask_again_if_behind(a);
     } else if (!known) {
         sim_violation(s, "node %u: a command is answered %s at %llu and was never committed", a->node->id,
                       rc_text(r->rc), (unsigned long long)r->index);
@@ -551,6 +565,8 @@ static void on_fenced(void *ctx, const struct meta_result *r)
             sim_violation(s, "node %u: a fence passes at %llu, %llu was acknowledged before it was asked for",
                           a->node->id, (unsigned long long)m->index, (unsigned long long)a->acked);
         }
+    } else {
+        ask_again_if_behind(a);
     }
     free(a);
 }
