@@ -15,12 +15,19 @@ static uint64_t share_of_heartbeat_ns(const struct client *c, uint32_t percent)
     return c->style.heartbeat_s * SIM_S / 100 * percent;
 }
 
+// A commit answers for all messages of its transaction, which a rate may have held up for a long time.
+static uint64_t concerned_since_ns(const struct client *c)
+{
+    const bool commits_messages = c->is_committing && !c->is_rolling_back && c->pending_count > 0;
+    const uint64_t begun_ns = commits_messages ? c->pending[0].sent_ns : run_now(c->run);
+    return max_u64(c->connected_ns, begun_ns - min_u64(begun_ns, AFTERMATH_NS));
+}
+
 void client_check_reason(struct client *c, const char *what)
 {
     const uint64_t now = run_now(c->run);
     client_log(c, "gets %s", what);
-    const uint64_t since_ns = max_u64(c->connected_ns, now - min_u64(now, AFTERMATH_NS));
-    if (c->style.is_intruder || c->may_be_closed || run_has_failed_since(c->run, since_ns)) {
+    if (c->style.is_intruder || c->may_be_closed || run_has_failed_since(c->run, concerned_since_ns(c))) {
         return;
     }
     if (c->style.sink && c->style.sink->has_timeout) {
