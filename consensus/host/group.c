@@ -332,6 +332,12 @@ void group_tell_members(struct group *g, const struct config *c)
         g->ops->node_alive(g->replica, node, host_node_is_alive(h, node), host_now(h), &out);
         group_execute(g, &out, span_of(NULL, 0), 0);
     }
+    // A replica that has missed a change of members hears from its leader before it learns that leader's node.
+    struct consensus_status st;
+    g->ops->status(g->replica, &st);
+    if (st.leader_node != 0 && st.leader_node != g->leader_node) {
+        execute_role(g);
+    }
 }
 
 // The replica cannot go on (its state is damaged): it stops taking part, the node goes on. If it leads, the others take it

@@ -20,6 +20,7 @@ struct counter {
     uint64_t applies;  // Calls.
     uint64_t drained;  // Index of the last entry of one byte: with it those before are not needed any more (live_fsm).
     bool leads;        // As it was told last.
+    uint32_t leader_node;  // Likewise.
 };
 struct fsm_snapshot {
     struct counter state;
@@ -45,6 +46,7 @@ static void counter_role(void *ctx, const struct consensus_status *status)
     struct counter *c = ctx;
     if (c) {
         c->leads = status->role == ROLE_LEADER;
+        c->leader_node = status->leader_node;
     }
 }
 static struct fsm_snapshot *counter_snapshot_begin(void *ctx)

@@ -445,6 +445,46 @@ START_TEST(groups_that_cannot_be_elected_do_not_keep_others_from_it)
 }
 END_TEST
 
+static void change_first_group(struct member_change change)
+{
+    ck_assert_int_eq(group_change_members(s->nodes[0].groups[0], &change), RC_OK);
+    sim_node_wake(&s->nodes[0], 0);
+    run_ms(300);
+}
+
+// Node 3 hears from replica 32 before its log, or a snapshot, says where that one lives. Requests that wait
+// for a leader are sent only when the machine is told of one.
+START_TEST(a_machine_is_told_of_a_leader_that_joined_while_it_was_away)
+{
+    const bool needs_snapshot = _i == 1;
+    s->groups[0].initial.members[2].is_voter = false;
+    start();
+    crash(3);
+    change_first_group((struct member_change){.kind = MEMBER_REMOVE, .member = s->groups[0].initial.members[1]});
+    sim_node_drop_group(&s->nodes[1], 0);
+    const struct member joiner = {.replica_id = 32, .node_id = 2};
+    s->nodes[1].replicas[0] = joiner.replica_id;
+    sim_node_add_group(&s->nodes[1], 0, NULL);
+    change_first_group((struct member_change){.kind = MEMBER_ADD_LEARNER, .member = joiner});
+    change_first_group((struct member_change){.kind = MEMBER_PROMOTE, .member = joiner});
+    ck_assert_int_eq(group_transfer(s->nodes[0].groups[0], 2), RC_OK);
+    sim_node_wake(&s->nodes[0], 0);
+    run_ms(300);
+    ck_assert_uint_eq(leader(0), 2);
+    if (needs_snapshot) {
+        glog_snapshot_request(s->nodes[1].groups[0]->log);
+        sim_node_wake(&s->nodes[1], 0);
+        run_ms(300);
+    }
+
+    restart(3);
+    run_ms(1000);
+    ck_assert_uint_eq(status(3, 0).snapshot > 0, needs_snapshot);
+    ck_assert_uint_eq(status(3, 0).leader_node, 2);
+    ck_assert_uint_eq(machine(3, 0)->leader_node, 2);
+}
+END_TEST
+
 int main(void)
 {
     Suite *suite = suite_create("host members");
@@ -463,6 +503,7 @@ int main(void)
     tcase_add_test(t, a_record_that_is_behind_gets_nothing_and_deletes_nothing);
     tcase_add_test(t, groups_that_were_deleted_leave_nothing_in_memory);
     tcase_add_test(t, groups_that_cannot_be_elected_do_not_keep_others_from_it);
+    tcase_add_loop_test(t, a_machine_is_told_of_a_leader_that_joined_while_it_was_away, 0, 2);
     suite_add_tcase(suite, t);
     SRunner *r = srunner_create(suite);
     srunner_run_all(r, CK_NORMAL);
