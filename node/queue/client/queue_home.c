@@ -93,9 +93,26 @@ void queue_client_reject_pending(struct queue_session *s)
     queue_client_publishes_applied(s, last, &all, 1);
 }
 
+// Returns the node on which a classic queue depends, or 0 if there is no such node. A queue that a move or a
+// policy has put on a replicated engine still has one until a second replica votes.
+static uint32_t home_of(const struct queue_target *t)
+{
+    if (!queue_is_replicated(t)) {
+        return t->members[0].node_id;
+    }
+    uint32_t voters = 0, node = 0;
+    for (uint32_t i = 0; i < t->members_count; i++) {
+        if (t->members[i].is_voter) {
+            voters++;
+            node = t->members[i].node_id;
+        }
+    }
+    return voters == 1 && !queue_type_is_replicated(t->type) ? node : 0;
+}
+
 void queue_home_reject_publishes(struct queue_session *s)
 {
-    if (!queue_is_replicated(&s->link->target)) {
+    if (home_of(&s->link->target) != 0) {
         queue_client_reject_pending(s);
     }
 }
@@ -121,32 +138,22 @@ void queue_home_give_up(struct queue_link *l)
     }
 }
 
-static bool is_only_voter(const struct queue_target *t, uint32_t node)
-{
-    for (uint32_t i = 0; i < t->members_count; i++) {
-        if (t->members[i].is_voter && t->members[i].node_id != node) {
-            return false;
-        }
-    }
-    return true;
-}
-
 // A session has not given up yet if the node was never found to be down, or if a move or a policy has made
 // the queue count as replicated meanwhile. It would learn of its end only from the queue, and then reject
-// the publishes that have waited for this start. One without any work can be replaced unnoticed.
+// the publishes that have waited for this start. It may have survived if the node had already changed the
+// queue's engine, but the record does not tell.
 void queue_home_note_restart(struct queue_service *q, uint32_t node)
 {
     uint32_t pos = 0;
     for (struct queue_link *l; (l = map_next(&q->links, &pos, NULL, NULL)) != NULL;) {
-        if (queue_type_is_replicated(l->target.type) || !is_only_voter(&l->target, node)) {
+        if (home_of(&l->target) != node) {
             continue;
         }
         list_each(item, &l->sessions)
         {
             struct queue_session *s = list_entry(item, struct queue_session, in_link);
-            const bool is_idle = !s->has_consumed && s->pending[QUEUE_STREAM_PUBLISH].count == 0;
             const bool is_detached = s->state == SESSION_SEEKING || s->state == SESSION_ATTACHING;
-            if (s->was_open && is_detached && (is_idle || !queue_is_replicated(&l->target))) {
+            if (s->was_open && is_detached) {
                 give_up(s);
             }
         }

@@ -338,7 +338,7 @@ void queue_client_leader_named(struct queue_session *s, uint32_t number, bool le
 // queue_home.c
 bool queue_home_is_down(const struct queue_link *l);        // Always false for a replicated queue.
 void queue_client_reject_pending(struct queue_session *s);  // All of its publishes.
-void queue_home_reject_publishes(struct queue_session *s);  // Does nothing for a replicated queue.
+void queue_home_reject_publishes(struct queue_session *s);  // Only for a classic queue with one voter.
 void queue_home_give_up(struct queue_link *l);
 void queue_home_note_restart(struct queue_service *q, uint32_t node);  // Gives up sessions with its earlier run.
 void queue_home_check_stall(struct queue_session *s, uint64_t now);  // Gives up a session whose publishes wait for a stalled disk.

@@ -48,6 +48,17 @@ static void stop(uint32_t node, uint64_t down_s)
     AWAIT(!world_node_is_up(fixture.world, node));
 }
 
+// A move that begins during the shutdown makes the queue count as replicated, but its restart still ends all
+// sessions. The slow disk keeps the node running for that long.
+static void stop_and_move(uint32_t node, const char *queue, uint32_t to)
+{
+    world_slow_disk(fixture.world, node, 300 * SIM_MS, 20 * SIM_S);
+    ck_assert(world_inject(fixture.world, WORLD_RESTART, node, 0, 10 * SIM_S));
+    wait_ms(200);
+    json_t *move = world_request("move_queue", queue, world_node_name(fixture.world, to), NULL);
+    world_command(fixture.world, WORKER_NODE, move, NULL, NULL);
+}
+
 static bool is_blocked(void)
 {
     RUN(WORKER_NODE, "list_connections", "state");
@@ -127,21 +138,48 @@ START_TEST(a_worker_waits_for_the_only_queue_of_its_results)
 }
 END_TEST
 
-// A move that begins during the shutdown makes the queue count as replicated, but its restart still ends all
-// sessions. The slow disk keeps the node running for that long.
 START_TEST(a_result_that_has_waited_arrives_although_its_queue_is_being_moved)
 {
     begin(0);
     start_worker(_i);
-    world_slow_disk(fixture.world, RESULTS_NODE, 300 * SIM_MS, 20 * SIM_S);
-    ck_assert(world_inject(fixture.world, WORLD_RESTART, RESULTS_NODE, 0, 10 * SIM_S));
-    wait_ms(200);
+    stop_and_move(RESULTS_NODE, "results", COPIES_NODE);
     pipeline.is_feeding = false;
-    json_t *move = world_request("move_queue", "results", world_node_name(fixture.world, COPIES_NODE), NULL);
-    world_command(fixture.world, WORKER_NODE, move, NULL, NULL);
     AWAIT(is_blocked());
     await_all_jobs();
     AWAIT(figure(WORKER_NODE, "results", "messages") == pipeline.jobs);
+    end();
+}
+END_TEST
+
+START_TEST(a_worker_goes_on_when_another_subscriber_returns_during_its_move)
+{
+    begin(PIPELINE_COPIES);
+    const struct pipeline_application *worker = start_worker(_i);
+    stop_and_move(COPIES_NODE, "copies", RESULTS_NODE);
+    wait_ms(25000);
+    await_all_jobs();
+    expect_undisturbed(worker);
+    ck_assert_int_eq(figure(RESULTS_NODE, "results", "messages"), pipeline.jobs);
+    end();
+}
+END_TEST
+
+// Earlier copies are outstanding at the queue that returns first, and it is the only one to get the result.
+START_TEST(a_result_that_has_waited_for_two_queues_arrives_in_the_one_that_is_being_moved)
+{
+    begin(PIPELINE_COPIES);
+    start_worker(_i);
+    stop_and_move(COPIES_NODE, "copies", WORKER_NODE);
+    AWAIT(!world_node_is_up(fixture.world, COPIES_NODE));
+    stop(RESULTS_NODE, 60);
+    AWAIT(is_blocked());
+    await_all_jobs();
+    AWAIT(TRY_RUN(RESULTS_NODE, "check_ready"));
+    pipeline_add(&pipeline, PIPELINE_COLLECTOR, DEFAULT_AMQP09, WORKER_NODE);
+    pipeline_add(&pipeline, PIPELINE_COLLECTOR, DEFAULT_AMQP09, WORKER_NODE)->setup.queue = "copies";
+    struct buf why = {0};
+    AWAIT(pipeline_is_done(&pipeline, &why));
+    buf_deinit(&why);
     end();
 }
 END_TEST
@@ -246,6 +284,28 @@ START_TEST(a_worker_waits_if_all_its_queues_are_stopped)
 }
 END_TEST
 
+START_TEST(a_result_that_has_waited_arrives_in_a_moving_queue_that_its_channel_has_read)
+{
+    begin(0);
+    struct peer *p = open_holder();
+    const struct span tag = span_str("reader");
+    amqp_send_basic_consume(&p->out, 1,
+                            &(struct amqp_basic_consume){.queue = span_str("results"), .consumer_tag = tag});
+    amqp_send_basic_cancel(&p->out, 1, &(struct amqp_basic_cancel){.consumer_tag = tag});
+    peer_flush(p);
+    wait_ms(500);
+    world_slow_disk(fixture.world, RESULTS_NODE, 300 * SIM_MS, 20 * SIM_S);
+    amqp09_publish(p, "results", 100);  // The shutdown has to store it.
+    stop_and_move(RESULTS_NODE, "results", COPIES_NODE);
+    AWAIT(!world_node_is_up(fixture.world, RESULTS_NODE));
+    amqp09_publish(p, "results", 100);
+    acknowledge(p);
+    AWAIT(figure(WORKER_NODE, "jobs", "messages") == 0);
+    AWAIT(figure(WORKER_NODE, "results", "messages") == 2);
+    fixture_end();
+}
+END_TEST
+
 // The result is put aside behind a slow request of its channel, and the acknowledgement passes it.
 START_TEST(a_result_waits_although_its_acknowledgement_has_overtaken_it)
 {
@@ -323,10 +383,14 @@ int main(void)
     tcase_add_loop_test(quick, a_worker_waits_for_the_only_queue_of_its_results, 0, WORKERS);
     tcase_add_loop_test(quick, a_result_that_has_waited_arrives_although_its_queue_is_being_moved, 0,
                         WORKERS);
+    tcase_add_loop_test(quick, a_worker_goes_on_when_another_subscriber_returns_during_its_move, 0, WORKERS);
+    tcase_add_loop_test(quick, a_result_that_has_waited_for_two_queues_arrives_in_the_one_that_is_being_moved,
+                        0, WORKERS);
     tcase_add_loop_test(quick, the_wait_ends_when_the_queue_is_deleted, 0, WORKERS);
     add_sweep(quick, rest, the_jobs_of_a_waiting_worker_return_when_its_connection_ends, WORKERS * ENDS, 5);
     tcase_add_loop_test(quick, a_rolling_restart_loses_no_result_and_repeats_little, 0, WORKERS);
     tcase_add_test(quick, a_worker_waits_if_all_its_queues_are_stopped);
+    tcase_add_test(quick, a_result_that_has_waited_arrives_in_a_moving_queue_that_its_channel_has_read);
     tcase_add_test(quick, a_result_waits_although_its_acknowledgement_has_overtaken_it);
     tcase_add_test(quick, the_consumer_timeout_takes_the_jobs_of_a_waiting_worker_back);
     tcase_add_test(quick, a_stopping_node_does_not_deliver_the_jobs_that_it_takes_back);
