@@ -141,7 +141,8 @@ struct client {
     uint64_t probes_ns;   // Not before this time, so that a full queue does not use up the ledger.
     bool is_commit_due, is_committing, is_rolling_back;
     uint64_t commit_ns;
-    uint64_t held_up_ns;  // When a request of its own was last seen waiting for a crashed node.
+    uint64_t held_up_ns;        // When a request of its own was last seen waiting for a crashed node.
+    uint64_t behind_chunks_ns;  // When a publish was last seen waiting behind another stream's chunks.
 
     enum consumer_state consumer;
     uint64_t consumer_ns;  // When that state was entered.

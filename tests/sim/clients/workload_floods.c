@@ -14,25 +14,28 @@ static const uint32_t SIZES[PUBLISHERS] = {6000, 12000, 12000, 60000, 100};
 #define RELAY_NS (3 * SIM_S)  // Until the third node has bridged a broken link.
 #define GAP_NS (3 * SIM_S)
 
-// A stream commits without its follower behind the relay, so the chunks for that one pile up. Another
-// stream's large packets to the same node wait behind them (docs/internals/sharing.md).
-static bool may_wait_behind_chunks(const struct client *c)
+// A stream commits without its slowest follower, so the chunks for that one pile up. Another stream's large
+// publishes to the same node wait behind them, which is a known fault (docs/internals/sharing.md). Beside a
+// broken link that can take seconds, whether that node is the relay or lies behind it.
+static bool waits_behind_chunks(const struct client *c)
 {
+    struct world *w = c->run->world;
     const struct route *route = c->style.routes[0];
-    if (c->index == QUIET || !route->is_stream) {
-        return false;
-    }
-    const uint32_t leader = world_queue_leader(c->run->world, route->vhost, route->key);
-    return leader != c->style.node && world_last_fault_ns(c->run->world, WORLD_BROKEN_LINK, leader) != 0;
+    return c->index != QUIET && route->is_stream &&
+           world_last_fault_ns(w, WORLD_BROKEN_LINK, c->style.node) != 0 &&
+           world_publish_waits_behind_chunks(w, c->style.node, route->vhost, route->key);
 }
 
-static void check_progress(const struct client *c)
+static void check_progress(struct client *c)
 {
     const struct ledger *l = &c->run->ledger;
-    if (c->pending_count == 0 || !c->pending[0].is_sent || may_wait_behind_chunks(c)) {
+    if (c->pending_count == 0 || !c->pending[0].is_sent) {
         return;
     }
-    uint64_t moved_ns = c->pending[0].sent_ns;
+    if (waits_behind_chunks(c)) {
+        c->behind_chunks_ns = run_now(c->run);
+    }
+    uint64_t moved_ns = max_u64(c->pending[0].sent_ns, c->behind_chunks_ns);
     for (uint32_t i = 0; i < l->messages_count && run_now(c->run) > moved_ns + GAP_NS; i++) {
         if (l->messages[i]->publisher == c->index) {
             moved_ns = max_u64(moved_ns, l->messages[i]->confirmed_ns);

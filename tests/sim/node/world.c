@@ -81,6 +81,12 @@ uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queu
     return leader;
 }
 
+bool world_publish_waits_behind_chunks(struct world *w, uint32_t node, const char *vhost, const char *stream)
+{
+    thread_visit(machine_of(w, node));
+    return image_publish_waits_behind_chunks(vhost, stream);
+}
+
 uint32_t world_metadata_leader(struct world *w)
 {
     uint32_t leader = 0;

@@ -10,6 +10,7 @@
 #include "node/broker/queues.h"
 #include "node/queue/queue_admin.h"
 #include "node/server/node.h"
+#include "tests/sim/node/image/lanes.h"
 #include "tests/sim/node/kernel.h"
 #include "tests/sim/node/metadata_limit.h"
 #include "tests/sim/node/standby_holdings.h"
@@ -166,16 +167,32 @@ bool image_has_amnesiac(void)
     return is_found;
 }
 
-bool image_leads(const char *vhost, const char *queue)
+static const struct broker_queue *find_queue(const char *vhost, const char *queue)
 {
     if (!node || !node->workers[0].shared_is_fenced) {
-        return false;
+        return NULL;
     }
     struct broker_vhost *v = broker_vhost_find(node->workers[0].broker, span_str(vhost));
-    const struct broker_queue *q = v ? broker_queue_find(v, span_str(queue)) : NULL;
+    return v ? broker_queue_find(v, span_str(queue)) : NULL;
+}
+
+bool image_leads(const char *vhost, const char *queue)
+{
+    const struct broker_queue *q = find_queue(vhost, queue);
     struct queue_service *queues = q ? node->workers[node_worker_of(node, q->target->group)].queues : NULL;
     return queues && (queue_replica_leads(queues, q->target->group) ||
                       queue_known_leader(queues, q->target) == node->cluster.identity.node_id);
+}
+
+bool image_publish_waits_behind_chunks(const char *vhost, const char *stream)
+{
+    const struct broker_queue *q = find_queue(vhost, stream);
+    for (uint32_t i = 0; q && i < node->workers_count; i++) {
+        if (lanes_publish_waits_behind_chunks(node->workers[i].queues, q->target->group)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 uint64_t image_metadata_term_led(void)
