@@ -46,6 +46,21 @@ bool queue_is_replicated(const struct queue_target *t)
     return engines[queue_engine_of(t)].is_replicated;
 }
 
+uint32_t queue_only_node(const struct queue_target *t)
+{
+    if (!queue_is_replicated(t)) {
+        return t->members[0].node_id;
+    }
+    uint32_t voters = 0, node = 0;
+    for (uint32_t i = 0; i < t->members_count; i++) {
+        if (t->members[i].is_voter) {
+            voters++;
+            node = t->members[i].node_id;
+        }
+    }
+    return voters == 1 && !queue_type_is_replicated(t->type) ? node : 0;
+}
+
 bool queue_has_raft_members(const struct queue_target *t)
 {
     return engines[queue_engine_of(t)].has_raft_members;

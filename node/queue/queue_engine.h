@@ -19,6 +19,9 @@ bool queue_engine_fits(enum queue_type type, enum queue_engine engine);
 
 // False: the queue lives on one node and is unavailable while that node is down.
 bool queue_is_replicated(const struct queue_target *t);
+// Returns the node on which a classic queue depends, or 0 if there is no such node. A queue that a move or a
+// policy has put on a replicated engine still has one until a second replica votes.
+uint32_t queue_only_node(const struct queue_target *t);
 // Its members are a Raft group: add_member, grow, shrink and the like apply.
 bool queue_has_raft_members(const struct queue_target *t);
 // The metadata store chooses its leader, and its record says which members vote.

@@ -100,7 +100,7 @@ enum stopped_verdict stopped_queues_check(const struct publisher *p, const struc
     return has_no_confirms(p) ? judge(p, route, m, resume, ctx) : STOPPED_NONE;
 }
 
-// A replicated queue refuses nothing while its nodes are stopped, but delays its confirms.
+// A queue with several voters refuses nothing while its nodes are stopped, but delays its confirms.
 bool session_await_stopped_queue(struct session *session, const struct publisher_route *route,
                                  void (*resume)(void *ctx), void *ctx)
 {
@@ -111,7 +111,7 @@ bool session_await_stopped_queue(struct session *session, const struct publisher
     struct broker_vhost *v = session_vhost(session);
     for (uint32_t i = 0; v && i < route->count && !session->awaited_queue; i++) {
         const struct broker_queue *q = broker_queue_find(v, route->queues[i]->name);
-        if (q && !queue_is_replicated(q->target) && absent_node_takes_queue(s, q)) {
+        if (q && queue_only_node(q->target) != 0 && absent_node_takes_queue(s, q)) {
             begin_wait(session, q, resume, ctx);
         }
     }
@@ -159,6 +159,17 @@ static void check_waits(struct stopped_queues *all, uint64_t now_ns)
 
 // ---- missing copies ----
 
+// A session with the only voter of a replicated queue refuses its publishes only when that node is back.
+static bool was_unavailable(struct session_service *s, const struct broker_queue *q,
+                            const struct publisher_queue *pq)
+{
+    if (publisher_queue_is_open(pq) && queue_is_replicated(q->target) && queue_only_node(q->target) != 0) {
+        return true;
+    }
+    uint64_t incarnation;
+    return broker_queue_absent_node(s->config.broker, q, &incarnation) != 0 || absent_node_takes_queue(s, q);
+}
+
 void stopped_queues_note_refusal(const struct publisher *p, const struct publisher_queue *pq)
 {
     if (!has_no_confirms(p) || pq->is_deleted ||
@@ -168,9 +179,7 @@ void stopped_queues_note_refusal(const struct publisher *p, const struct publish
     struct session_service *s = p->service;
     struct broker_vhost *v = broker_vhost_find(s->config.broker, p->config.vhost);
     const struct broker_queue *q = v ? broker_queue_find(v, pq->name) : NULL;
-    uint64_t incarnation;
-    if (!q || (broker_queue_absent_node(s->config.broker, q, &incarnation) == 0 &&
-               !absent_node_takes_queue(s, q))) {
+    if (!q || !was_unavailable(s, q, pq)) {
         return;
     }
     metrics_client(p->config.protocol, METRIC_MISSED_COPIES, 1);

@@ -93,26 +93,9 @@ void queue_client_reject_pending(struct queue_session *s)
     queue_client_publishes_applied(s, last, &all, 1);
 }
 
-// Returns the node on which a classic queue depends, or 0 if there is no such node. A queue that a move or a
-// policy has put on a replicated engine still has one until a second replica votes.
-static uint32_t home_of(const struct queue_target *t)
-{
-    if (!queue_is_replicated(t)) {
-        return t->members[0].node_id;
-    }
-    uint32_t voters = 0, node = 0;
-    for (uint32_t i = 0; i < t->members_count; i++) {
-        if (t->members[i].is_voter) {
-            voters++;
-            node = t->members[i].node_id;
-        }
-    }
-    return voters == 1 && !queue_type_is_replicated(t->type) ? node : 0;
-}
-
 void queue_home_reject_publishes(struct queue_session *s)
 {
-    if (home_of(&s->link->target) != 0) {
+    if (queue_only_node(&s->link->target) != 0) {
         queue_client_reject_pending(s);
     }
 }
@@ -146,7 +129,7 @@ void queue_home_note_restart(struct queue_service *q, uint32_t node)
 {
     uint32_t pos = 0;
     for (struct queue_link *l; (l = map_next(&q->links, &pos, NULL, NULL)) != NULL;) {
-        if (home_of(&l->target) != node) {
+        if (queue_only_node(&l->target) != node) {
             continue;
         }
         list_each(item, &l->sessions)

@@ -81,6 +81,20 @@ static void expect_undisturbed(const struct pipeline_application *worker)
     ck_assert(!is_blocked());
 }
 
+static json_int_t missed_copies(void)
+{
+    RUN(WORKER_NODE, "local_metrics");
+    json_t *protocols = json_object_get(json_object_get(answer, "object"), "protocols");
+    json_int_t sum = 0;
+    const char *name;
+    json_t *counters;
+    json_object_foreach(protocols, name, counters)
+    {
+        sum += json_integer_value(json_object_get(counters, "missed_copies"));
+    }
+    return sum;
+}
+
 static void end(void)
 {
     pipeline_end(&pipeline);
@@ -160,6 +174,33 @@ START_TEST(a_worker_goes_on_when_another_subscriber_returns_during_its_move)
     await_all_jobs();
     expect_undisturbed(worker);
     ck_assert_int_eq(figure(RESULTS_NODE, "results", "messages"), pipeline.jobs);
+    // A copy that was in transit at the stop can have arrived and still be counted.
+    ck_assert_int_ge(figure(RESULTS_NODE, "copies", "messages") + missed_copies(), pipeline.jobs);
+    end();
+}
+END_TEST
+
+START_TEST(an_older_mqtt_publisher_waits_for_a_stopped_queue_that_is_being_moved)
+{
+    begin(0);
+    place("jobs", RESULTS_NODE);
+    pipeline = (struct pipeline){.world = fixture.world, .tick_ns = 50 * SIM_MS, .is_feeding = true};
+    const struct pipeline_application *feeder =
+        pipeline_add(&pipeline, PIPELINE_FEEDER, DEFAULT_MQTT, WORKER_NODE);
+    pipeline_start(&pipeline);
+    wait_ms(1000);
+    pipeline.is_feeding = false;  // A message that is in transit at the stop may be refused.
+    wait_ms(1000);
+    world_slow_disk(fixture.world, RESULTS_NODE, 300 * SIM_MS, 20 * SIM_S);
+    amqp09_publish(peer_open(DIALECT_AMQP09, 0), "results", 100);  // The shutdown has to store it.
+    stop_and_move(RESULTS_NODE, "jobs", COPIES_NODE);
+    AWAIT(!world_node_is_up(fixture.world, RESULTS_NODE));
+    pipeline.is_feeding = true;
+    wait_ms(25000);
+    pipeline.is_feeding = false;
+    AWAIT(pipeline.is_confirmed[pipeline.jobs]);
+    ck_assert_uint_eq(feeder->connects, 1);
+    AWAIT(figure(WORKER_NODE, "jobs", "messages") == pipeline.jobs);
     end();
 }
 END_TEST
@@ -384,6 +425,7 @@ int main(void)
     tcase_add_loop_test(quick, a_result_that_has_waited_arrives_although_its_queue_is_being_moved, 0,
                         WORKERS);
     tcase_add_loop_test(quick, a_worker_goes_on_when_another_subscriber_returns_during_its_move, 0, WORKERS);
+    tcase_add_test(quick, an_older_mqtt_publisher_waits_for_a_stopped_queue_that_is_being_moved);
     tcase_add_loop_test(quick, a_result_that_has_waited_for_two_queues_arrives_in_the_one_that_is_being_moved,
                         0, WORKERS);
     tcase_add_loop_test(quick, the_wait_ends_when_the_queue_is_deleted, 0, WORKERS);
