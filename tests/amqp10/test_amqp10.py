@@ -404,6 +404,33 @@ def test_the_messages_are_back_when_the_end_of_a_receiver_is_answered(nodes, kin
                 assert manage("GET", f"/queues/{queue}").body[b"message_count"] == 5
 
 
+@pytest.mark.parametrize("ending, fields", [("detach", [uint(0), True]), ("end", []), ("close", [])])
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_a_message_that_is_partly_sent_keeps_its_place_when_its_receiver_ends(nodes, kind, ending, fields):
+    queue = declare(nodes, kind)
+    messages = [amqp10.message(body) for body in (b"first", bytes(200000), b"last")]
+    with connect(nodes) as c:
+        link = c.sender(f"/queues/{queue}")
+        assert [c.publish(link, m).name for m in messages] == ["accepted"] * 3
+
+    def receive_all():
+        with connect(nodes) as c:
+            c.flow(c.receiver(f"/queues/{queue}"), 0, 3)
+            sizes = [len(split(c.receive().message)[2]) for _ in messages]
+            c.send("close")
+            c.expect("close")
+        return sizes
+
+    assert receive_all() == [len(m) for m in messages]
+    with Client(nodes.port("n1")).open(frame_max=65536).begin(window=2) as c:
+        c.flow(c.receiver(f"/queues/{queue}"), 0, 3)
+        c.receive()
+        assert c.expect("transfer").fields[5]
+        c.send(ending, *fields)
+        c.expect(ending)
+    assert receive_all() == [len(m) for m in messages]
+
+
 def test_an_echo_does_not_overtake_a_message_that_is_partly_sent(nodes):
     queue = declare(nodes)
     with Client(nodes.port("n1")).open().begin(window=1) as c:
