@@ -284,6 +284,9 @@ void quotas_check_blocked(struct client *c, struct span reason);           // Of
 void client_check_deadlines(struct client *c);
 // The broker has ended something. That is a violation unless a fault or the client has given it a reason.
 void client_check_reason(struct client *c, const char *what);
+// Whether a temporary subscription has ended since it was routed a message of the transaction that is being
+// committed. Its queue may have been declared again, which fails the commit (docs/reference/amqp.md).
+bool client_commits_to_replaced_queue(const struct client *c);
 // Each of these appends to `why` if it returns false.
 bool client_is_subscribed(const struct client *c, struct buf *why);
 bool client_is_at_rest(const struct client *c, struct buf *why);

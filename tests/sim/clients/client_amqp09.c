@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The AMQP 0-9-1 client. It has one channel, and sends its requests without waiting for earlier answers.
+#include "node/base/reply_code.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/method.h"
@@ -356,6 +357,8 @@ static void on_method(struct client *c, const struct amqp_method *m)
         break;
     case AMQP_CHANNEL_CLOSE_ID:
         amqp_send_channel_close_ok(&c->out, CHANNEL, &(struct amqp_channel_close_ok){});
+        c->may_be_closed |=
+            m->channel_close.reply_code == REPLY_PRECONDITION_FAILED && client_commits_to_replaced_queue(c);
         client_refused(c, "channel.close '%.*s'", TEXT_OF(m->channel_close.reply_text));
         break;
     case AMQP_CONNECTION_BLOCKED_ID:

@@ -23,6 +23,23 @@ static uint64_t concerned_since_ns(const struct client *c)
     return max_u64(c->connected_ns, begun_ns - min_u64(begun_ns, AFTERMATH_NS));
 }
 
+bool client_commits_to_replaced_queue(const struct client *c)
+{
+    const struct topology *t = &c->run->topology;
+    for (uint32_t i = 0; i < c->pending_count && c->is_committing && !c->is_rolling_back; i++) {
+        const struct publication *p = &c->pending[i];
+        for (uint32_t s = 0; s < t->sinks_count; s++) {
+            const struct ledger_sink *state = &c->run->ledger.sinks[s];
+            const bool is_routed = (p->message->route->sinks >> s & 1) != 0;
+            const bool has_ended = state->open_excuses > 0 || p->sent_ns <= state->excused_until_ns;
+            if (t->sinks[s].kind == SINK_TEMPORARY && is_routed && has_ended) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 void client_check_reason(struct client *c, const char *what)
 {
     const uint64_t now = run_now(c->run);
