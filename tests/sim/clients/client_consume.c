@@ -23,7 +23,11 @@ static void move(struct client *c, enum consumer_state next)
 void client_subscribe(struct client *c)
 {
     const bool starts_over = c->run->phase == RUN_LOADED && client_reads_stream(c) && run_chance(c->run, 6);
+    const uint64_t asked_ns = c->reading.started_ns;
     ledger_start_reading(&c->run->ledger, &c->reading, starts_over ? 0 : c->reading.next_offset);
+    if (c->style.protocol->is_getting && c->style.protocol->is_getting(c)) {
+        c->reading.started_ns = asked_ns;  // The next delivery answers that request, and may be under way.
+    }
     client_log(c, "subscribes to %s with a prefetch of %u", c->style.sink->name, c->style.prefetch);
     c->has_consumed = true;
     c->has_kept_held |= c->held_count > 0;
