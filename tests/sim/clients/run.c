@@ -229,6 +229,16 @@ static bool has_recovered(struct run *run, struct buf *why)
     return true;
 }
 
+// What a client has sent before it closed a socket may fill a quota again, so the consumers must stay for it.
+static bool have_sockets_closed(struct run *run, struct buf *why)
+{
+    if (world_has_closing_sockets(run->world)) {
+        buf_printf(why, "a node has not read what a client sent before it closed its socket");
+        return false;
+    }
+    return true;
+}
+
 static bool are_queues_empty(struct run *run, struct buf *why)
 {
     if (run->listings_left == 0) {
@@ -250,7 +260,7 @@ static void advance_ending(struct run *run, struct buf *why)
     if (run->phase == RUN_RECOVERING && has_recovered(run, why)) {
         move(run, RUN_PROBING);
     } else if (run->phase == RUN_PROBING && ledger_is_complete(&run->ledger, why) &&
-               all_clients(run, client_is_at_rest, why)) {
+               all_clients(run, client_is_at_rest, why) && have_sockets_closed(run, why)) {
         run->listings_left = run->topology.has_far_vhost ? 2 : 1;
         move(run, RUN_DRAINING);
     } else if (run->phase == RUN_DRAINING && are_queues_empty(run, why) &&

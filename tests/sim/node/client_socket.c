@@ -226,6 +226,20 @@ void world_socket_abandon(struct world_socket *s)
     leave(s, tcp_vanish);
 }
 
+bool world_has_closing_sockets(struct world *w)
+{
+    list_each(item, &w->client_sockets)
+    {
+        const struct world_socket *s = list_entry(item, struct world_socket, link);
+        const struct tcp_socket *tcp = s->tcp;
+        if (s->state >= CLIENT_CLOSING && tcp->state == TCP_OPEN && tcp->peer->owner == TCP_OWNED &&
+            s->unsent.len + tcp_bytes_len(&tcp->out) > 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void client_sockets_free(struct world *w)
 {
     list_each(item, &w->client_sockets)

@@ -228,6 +228,9 @@ void world_socket_reset(struct world_socket *s);  // What has not arrived yet ma
 void world_socket_abandon(
     struct world_socket *s);  // The client's machine vanishes. The node is told nothing.
 
+// Whether a closed socket still has bytes for a node. Until they have arrived, the node sees a live client.
+bool world_has_closing_sockets(struct world *w);
+
 // ---- operators --------------------------------------------------------------------------------------------
 
 // `answer` is borrowed. It is NULL if the node was down, or went down before it answered.
