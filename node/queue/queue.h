@@ -130,6 +130,9 @@ struct queue_callbacks {
     // Whether a consumer that acknowledges may have another delivery. If not, the session gives back all that the queue has
     // set aside for it, and it gets no more except by queue_credit.h. NULL: it always may.
     bool (*admits)(void *ctx, struct queue_session *s, uint32_t consumer);
+    // Whether a planned stop is about to close the owner. A consumer that acknowledges then gets nothing from its first
+    // redelivered message on. That message goes back unseen when the session ends. May be NULL.
+    bool (*is_leaving)(void *ctx, struct queue_session *s);
     // Whether the consumer is the single active one. It is called some time after consume_done, after each change, and
     // again after an election. Needs FEATURE_ACTIVITY_NOTICES and a queue that is no log. May be NULL.
     void (*activity)(void *ctx, struct queue_session *s, uint32_t consumer, bool is_active);

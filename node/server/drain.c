@@ -247,9 +247,17 @@ uint64_t drain_turn(struct node_worker *w, uint64_t now)
     return d->phase == DRAIN_DONE ? UINT64_MAX : d->next_at;
 }
 
+static void set_leaving(struct node_worker *w, bool is_leaving)
+{
+    if (w->sessions) {  // A worker that is still starting has none.
+        session_service_set_leaving(w->sessions, is_leaving);
+    }
+}
+
 void drain_begin(struct node_worker *w, bool is_maintenance)
 {
     listeners_stop(w);
+    set_leaving(w, true);
     w->drain = (struct drain){.phase = DRAIN_LEADERS,
                               .is_maintenance = is_maintenance,
                               .until = clock_mono_ns(env_system_clock()) +
@@ -260,6 +268,7 @@ void drain_end(struct node_worker *w)
 {
     if (w->drain.is_maintenance && w->drain.phase != DRAIN_NONE) {
         w->drain = (struct drain){.phase = DRAIN_NONE};
+        set_leaving(w, false);
         listeners_close(w);
         if (atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed)) {
             listeners_open(w);  // Else the turn does when the node is up.

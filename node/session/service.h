@@ -43,6 +43,7 @@ struct stops {
     struct map marks;          // By node id, what its shutdown waits for.
     struct map connected;      // The nodes to which the session lane has connected since they last ended.
     struct map ended_unheard;  // By node id, the incarnation that ended before it could have told of a stop.
+    bool is_leaving;           // See session_service_set_leaving.
     bool has_announced;        // This worker has told the other nodes of our own stop.
 };
 

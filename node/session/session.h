@@ -237,6 +237,9 @@ static inline bool session_is_stopping(const struct session *session)
     return session->stop != SESSION_NOT_STOPPED && !session->is_closing;
 }
 
+// Whether a planned stop has reached the session, or is going to because its node is leaving (stop.h).
+bool session_is_leaving(const struct session *session);
+
 // Registers the session. `peer` is copied.
 void session_init(struct session *session, struct session_service *s, const struct session_protocol *protocol,
                   const struct client_peer *peer);

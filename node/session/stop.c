@@ -73,6 +73,16 @@ uint32_t session_stop_all(struct session_service *s, const char *reason)
     return count;
 }
 
+void session_service_set_leaving(struct session_service *s, bool is_leaving)
+{
+    s->stops.is_leaving = is_leaving;
+}
+
+bool session_is_leaving(const struct session *session)
+{
+    return session->input && (session->stop != SESSION_NOT_STOPPED || session->service->stops.is_leaving);
+}
+
 enum queue_end session_end_cause(const struct session *session, enum queue_end cause)
 {
     const bool is_stopped = session && session->stop != SESSION_NOT_STOPPED;

@@ -23,6 +23,10 @@ enum {
     STOP_STORE_MS = 10000,  // A node that shuts down waits so long for step 2.
 };
 
+// Says that this node has begun to shut down or to drain, or has been revived. Its clients are not closed at
+// the same moment, so from that beginning none of them may get a job that another has had to give back.
+void session_service_set_leaving(struct session_service *s, bool is_leaving);
+
 // Step 1. It does nothing if the session is stopping or closing already. The deliveries that the client holds
 // go back without counting as failed. `reason` is copied.
 void session_stop(struct session *session, enum session_stop cause, const char *reason);

@@ -100,6 +100,12 @@ static bool on_takes(void *ctx, struct queue_session *queue, uint64_t bytes)
     return !s->callbacks->takes || s->is_lost || s->callbacks->takes(s, bytes);
 }
 
+static bool on_is_leaving(void *ctx, struct queue_session *queue)
+{
+    (void)queue;
+    return session_is_leaving(((struct subscription *)ctx)->session);
+}
+
 static void on_consume_done(void *ctx, struct queue_session *queue, uint32_t consumer, enum rc rc)
 {
     struct subscription *s = ctx;
@@ -174,6 +180,7 @@ static void on_activity(void *ctx, struct queue_session *queue, uint32_t consume
 
 static const struct queue_callbacks callbacks = {.deliver = on_deliver,
                                                  .takes = on_takes,
+                                                 .is_leaving = on_is_leaving,
                                                  .consume_done = on_consume_done,
                                                  .cancel_done = on_cancel_done,
                                                  .consumer_lost = on_consumer_lost,

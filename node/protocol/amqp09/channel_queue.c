@@ -72,6 +72,13 @@ static bool admits(void *ctx, struct queue_session *s, uint32_t consumer)
     return !k || shared_prefetch_admits(k);
 }
 
+static bool is_leaving(void *ctx, struct queue_session *s)
+{
+    const struct channel *ch = channel_of(ctx);
+    (void)s;
+    return ch && session_is_leaving(&ch->connection->session);
+}
+
 static void consume_done(void *ctx, struct queue_session *s, uint32_t consumer, enum rc rc)
 {
     struct channel_queue *cq = ctx;
@@ -192,6 +199,7 @@ static const struct queue_callbacks callbacks = {
     .deliver = deliver,
     .takes = takes,
     .admits = admits,
+    .is_leaving = is_leaving,
     .consume_done = consume_done,
     .cancel_done = cancel_done,
     .get_done = get_done,

@@ -523,11 +523,22 @@ bool queue_client_awaits(struct queue_session *s, struct queue_client_consumer *
     return true;
 }
 
+// The stop that closes this owner may have taken the message back from another client. The acknowledgement might not
+// be read this time either, and one stop would then run a job three times.
+static void mute_if_leaving(struct queue_session *s, struct queue_client_consumer *c, const struct queue_message *m)
+{
+    if (m->acquired_count > 0 && m->number > c->last && c->id != 0 && !c->is_no_ack && !s->is_closing && s->cb.is_leaving &&
+        s->cb.is_leaving(s->head.ctx, s)) {
+        c->is_muted = true;
+    }
+}
+
 void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t consumer, uint64_t before,
                           const struct queue_message *m)
 {
     struct queue_client_consumer *c = queue_client_consumer_for(s, attach, consumer);
     if (c) {
+        mute_if_leaving(s, c, m);
         queue_inbox_add(c, before, m);
     }
 }
@@ -639,9 +650,13 @@ static bool item_deliver(struct queue_session *s, const struct queue_item *item,
     }
     while ((rc = queue_delivery_next(r, &w, &m, s->service->lanes.lent)) == RC_OK) {
         struct queue_client_consumer *c = queue_client_consumer_for(s, item->attach, w.consumer);
-        if (c && item->credit > 0) {
+        if (!c) {
+            continue;
+        }
+        mute_if_leaving(s, c, &m);
+        if (item->credit > 0) {
             queue_inbox_add(c, w.before, &m);
-        } else if (c) {
+        } else {
             queue_legacy_deliver(s, c, w.before, &m);
         }
     }

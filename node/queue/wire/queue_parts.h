@@ -82,7 +82,7 @@ struct queue_client_consumer {
     bool is_ready;         // consume_done was called.
     bool is_cancelling;
     bool is_single_active; // As in struct queue_consume.
-    bool is_muted;         // Its cancel gives back all deliveries behind `last`, so none of them may be passed on.
+    bool is_muted;         // Its cancel or end gives back all deliveries behind `last`, so none of them may be passed on.
     bool is_withdrawn;     // The session has cancelled it by itself, so the channel hears no more of it.
     bool is_counted;       // It gets only what it is granted, and of that `allowed` is left.
     bool awaits_room;      // A delivery was dropped because the client holds `prefetch` messages.

@@ -397,6 +397,51 @@ START_TEST(a_stopping_node_does_not_deliver_the_jobs_that_it_takes_back)
 }
 END_TEST
 
+// A slow disk makes the node close the other consumers later than the first. Either they wait for the answer
+// to a request, or their thread has yet to hand the metadata store over.
+enum { BEHIND_A_REQUEST, BEHIND_A_HANDOVER, DELAYS };
+
+START_TEST(a_job_that_a_drain_takes_back_goes_to_no_other_client_of_that_node)
+{
+    const bool has_requests = _i % DELAYS == BEHIND_A_REQUEST, is_quorum = _i >= DELAYS;
+    const char *type = is_quorum ? "{\"x-queue-type\": \"quorum\"}" : "{\"x-queue-type\": \"classic\"}";
+    fixture_begin(3, has_requests ? "warren.workers = 1" : "warren.workers = 2");
+    ck_assert_msg(ask(1, pipeline_declaration(type, type, 0)), "%s", last_answer());
+    RUN(1, is_quorum ? "transfer_leadership" : "move_queue", "jobs",
+        world_node_name(fixture.world, COPIES_NODE));
+    if (has_requests) {
+        RUN(WORKER_NODE, "drain");  // So nothing is left to hand over.
+        RUN(WORKER_NODE, "revive");
+    } else {
+        peer_open(DIALECT_AMQP09, 0);  // The next client gets the other thread.
+    }
+    open_holder();
+    struct peer *others[4];
+    for (int i = 0; i < 4; i++) {
+        others[i] = peer_open(DIALECT_AMQP09, 0);
+        amqp09_put_consume(others[i], "jobs");
+        peer_flush(others[i]);
+    }
+    wait_ms(500);
+    world_slow_disk(fixture.world, has_requests ? WORKER_NODE : RESULTS_NODE, 900 * SIM_MS, 5 * SIM_S);
+    for (int i = 0; has_requests && i < 4; i++) {
+        amqp_send_queue_declare(&others[i]->out, 1, &(struct amqp_queue_declare){.durable = true});
+        amqp09_publish(others[i], "results", 100);
+    }
+    RUN(WORKER_NODE, "drain");
+    for (int i = 0; i < 4; i++) {
+        ck_assert(!peer_has_received(others[i], span_str("mmmm")));
+    }
+    AWAIT(figure(COPIES_NODE, "jobs", "messages_ready") == 1);
+    RUN(WORKER_NODE, "revive");
+    struct peer *next = peer_open(DIALECT_AMQP09, 0);
+    amqp09_put_consume(next, "jobs");
+    peer_flush(next);
+    AWAIT(peer_has_received(next, span_str("mmmm")));
+    fixture_end();
+}
+END_TEST
+
 // A receipt stands for all earlier messages, so none may follow a missing copy.
 START_TEST(a_stomp_worker_gets_no_receipt_after_a_missing_copy)
 {
@@ -436,6 +481,8 @@ int main(void)
     tcase_add_test(quick, a_result_waits_although_its_acknowledgement_has_overtaken_it);
     tcase_add_test(quick, the_consumer_timeout_takes_the_jobs_of_a_waiting_worker_back);
     tcase_add_test(quick, a_stopping_node_does_not_deliver_the_jobs_that_it_takes_back);
+    tcase_add_loop_test(quick, a_job_that_a_drain_takes_back_goes_to_no_other_client_of_that_node, 0,
+                        2 * DELAYS);
     tcase_add_test(quick, a_stomp_worker_gets_no_receipt_after_a_missing_copy);
     return run_parts(suite);
 }
