@@ -118,7 +118,7 @@ void kernel_saw_start(void)
 {
     struct machine *m = thread_machine();
     m->has_started = true;
-    m->may_refuse_start = false;
+    m->may_refuse_start = m->was_stopped_while_starting = false;
     data_loss_check_start(m);
 }
 

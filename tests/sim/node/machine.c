@@ -178,6 +178,7 @@ void machine_reap(struct machine *m)
     if (slowness_explains_exit(m)) {
         faults_worker_freed(m);
     }
+    m->was_stopped_while_starting = was_asked && !m->has_started;
     end_process(m, false);
     if (is_orderly) {
         data_loss_node_stopped(m);

@@ -57,6 +57,7 @@ struct machine {
     struct machine_disk disk;
     struct list sockets;
     uint16_t next_port;
+    bool was_stopped_while_starting;  // And it has not taken clients since.
 
     // The process.
     struct heap *heap;

@@ -65,6 +65,11 @@ uint64_t world_node_starts(const struct world *w, uint32_t node)
     return w->machines[node - 1].starts;
 }
 
+bool world_was_stopped_while_starting(const struct world *w, uint32_t node)
+{
+    return w->machines[node - 1].was_stopped_while_starting;
+}
+
 uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queue)
 {
     uint32_t leader = 0;

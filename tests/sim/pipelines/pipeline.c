@@ -150,6 +150,13 @@ void pipeline_start(struct pipeline *p)
     on_tick(world_sim(p->world), p, 0);
 }
 
+void pipeline_allow_loss(struct pipeline *p)
+{
+    for (uint32_t job = 1; job <= p->jobs; job++) {
+        p->may_be_lost[job] = p->runs[job] > 0;
+    }
+}
+
 // ---- the end ----
 
 bool pipeline_is_done(const struct pipeline *p, struct buf *why)
@@ -160,7 +167,7 @@ bool pipeline_is_done(const struct pipeline *p, struct buf *why)
             buf_printf(why, "the publisher of job %u has had neither a confirm nor a close", job);
             return false;
         }
-        if (!p->is_done[job] && missing++ == 0) {
+        if (!p->is_done[job] && !p->may_be_lost[job] && missing++ == 0) {
             buf_printf(why, "job %u has no result", job);
         }
     }

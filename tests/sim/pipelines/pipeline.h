@@ -43,6 +43,7 @@ struct pipeline {
     uint32_t applications_count;
     uint32_t jobs;  // They are numbered from 1.
     bool is_confirmed[PIPELINE_JOBS_MAX + 1], is_done[PIPELINE_JOBS_MAX + 1];
+    bool may_be_lost[PIPELINE_JOBS_MAX + 1];
     uint32_t sends[PIPELINE_JOBS_MAX + 1], runs[PIPELINE_JOBS_MAX + 1];  // By feeders, and by workers.
     uint32_t stops_before[PIPELINE_JOBS_MAX + 1];      // Those that ended before its first delivery.
     uint32_t stops_begun, stops_ended;                 // Restarts and drains.
@@ -57,6 +58,7 @@ json_t *pipeline_declaration(const char *jobs_arguments, const char *results_arg
 struct pipeline_application *pipeline_add(struct pipeline *p, enum pipeline_role role,
                                           enum default_protocol protocol, uint32_t node);
 void pipeline_start(struct pipeline *p);  // Applications may still be added.
+void pipeline_allow_loss(struct pipeline *p);  // The jobs that have run so far need no result.
 // Whether every job that a feeder has taken up was confirmed, and its result has arrived. If not, it says
 // why.
 bool pipeline_is_done(const struct pipeline *p, struct buf *why);

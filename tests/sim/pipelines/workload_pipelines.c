@@ -20,13 +20,15 @@ struct pipelines {
     struct sim *sim;
     json_t *declaration;
     uint32_t quiet_polls;
+    bool are_results_classic;
+    uint32_t results_node, copies_node;  // Where these queues were last led.
 };
+
+static const char QUORUM[] = "{\"x-queue-type\": \"quorum\"}", CLASSIC[] = "{\"x-queue-type\": \"classic\"}";
 
 static const char *any_arguments(struct sim *s)
 {
-    static const char *const ARGUMENTS[] = {"{\"x-queue-type\": \"quorum\"}",
-                                            "{\"x-queue-type\": \"classic\"}"};
-    return ARGUMENTS[sim_range(s, 0, 2)];
+    return sim_range(s, 0, 2) == 0 ? QUORUM : CLASSIC;
 }
 
 static void *create(struct world *w)
@@ -45,6 +47,7 @@ static void *create(struct world *w)
                                            .queue_ns = 20 * SIM_MS});
     }
     const char *jobs = any_arguments(s), *results = any_arguments(s);
+    all->are_results_classic = results == CLASSIC;
     unsigned extras = sim_chance(s, 3) ? PIPELINE_AUDIT : 0;
     extras |= sim_chance(s, 3) ? PIPELINE_COPIES : 0;
     all->declaration = pipeline_declaration(jobs, results, extras);
@@ -64,6 +67,32 @@ static void *create(struct world *w)
         pipeline_add(p, PIPELINE_COLLECTOR, DEFAULT_AMQP09, world_any_node(w))->setup.queue = "copies";
     }
     return all;
+}
+
+// ---- a stop during a start ----
+
+// `node` keeps the last known leader of the queue.
+static bool was_stopped_while_starting(struct world *w, const char *queue, uint32_t *node)
+{
+    const uint32_t leader = world_queue_leader(w, "/", queue);
+    if (leader != 0) {
+        *node = leader;
+    }
+    return *node != 0 && world_was_stopped_while_starting(w, *node);
+}
+
+// For a classic queue, that counts as a crash (docs/start/guarantees.md, "What still needs confirms").
+static void watch_starts(struct sim *s, void *arg, uint64_t unused)
+{
+    struct pipelines *all = arg;
+    const bool has_results_crashed = was_stopped_while_starting(all->world, "results", &all->results_node);
+    const bool has_copies_crashed = was_stopped_while_starting(all->world, "copies", &all->copies_node);
+    if (has_results_crashed || has_copies_crashed) {
+        pipeline_allow_loss(&all->pipeline);
+    }
+    if (!all->pipeline.has_ended) {
+        sim_at(s, all->pipeline.tick_ns, watch_starts, all, unused);
+    }
 }
 
 // ---- the operator ----
@@ -118,6 +147,9 @@ static void on_declared(void *ctx, const json_t *answer)
     pipeline_start(&all->pipeline);
     world_begin_faults(all->world, sim_range(all->sim, 3 * SIM_S, 8 * SIM_S));
     sim_at(all->sim, 300 * SIM_MS, operate, all, 0);
+    if (all->are_results_classic) {
+        watch_starts(all->sim, all, 0);
+    }
 }
 
 // ---- the run ----
