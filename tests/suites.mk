@@ -169,6 +169,11 @@ PREVIOUS_RELEASE := 4e51b21f
 RELEASES := 1a3e3d4 98634b1 d8922e82 2c9fa478 bacab0d3 705f345b $(PREVIOUS_RELEASE)
 previous-release: build/releases/$(PREVIOUS_RELEASE)/build/warren
 releases: $(RELEASES:%=build/releases/%/build/warren)
+# Some earlier releases need a library that this version does without.
+$(patsubst %,build/releases/%/build/warren,$(filter-out $(PREVIOUS_RELEASE),$(RELEASES))): | old-release-deps
+.PHONY: old-release-deps
+old-release-deps: deps
+	@tests/install-deps librabbitmq-dev
 build/releases/%/build/warren: | deps
 	@echo "building release $* for the upgrade tests"
 	@mkdir -p build/releases/$* && git archive -o build/releases/$*.tar $* && tar -xf build/releases/$*.tar -C build/releases/$*
