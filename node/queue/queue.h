@@ -81,6 +81,9 @@ enum queue_settle {
     QUEUE_WITHHELD,  // As QUEUE_UNSEEN, and it is not marked as redelivered. Only for queue_credit.h.
     QUEUE_OVERDUE,   // The consumer has timed out. Only in the log, with FEATURE_POISON_SEARCH.
     QUEUE_ABANDON,   // The client has gone: all that the consumer holds returns as at a close. Never in the log.
+    // As QUEUE_UNSEEN, for a delivery that waits unsent when the session is about to be closed. It and all later ones
+    // return with the close, and so keep their place behind the earlier ones. Never in the log.
+    QUEUE_UNSENT,
 };
 
 // Why a session and its consumers end. The deliveries that they still hold go back to the queue.

@@ -431,6 +431,31 @@ def test_a_message_that_is_partly_sent_keeps_its_place_when_its_receiver_ends(no
     assert receive_all() == [len(m) for m in messages]
 
 
+def test_a_message_that_waits_for_the_window_keeps_its_place_and_does_not_fail(nodes):
+    queue, other = declare(nodes), declare(nodes)
+    fill(nodes, queue, 3)
+    fill(nodes, other, 1)
+    with connect(nodes) as holder, Client(nodes.port("n1")).open().begin(window=2) as c:
+        holder.flow(holder.receiver(f"/queues/{queue}"), 0, 3)
+        held = [holder.receive() for _ in range(3)]
+        links = [c.receiver(f"/queues/{name}") for name in (queue, other)]
+        c.flow(links[0], 0, 3)
+        holder.settle(held[0], "released")
+        c.receive()
+        c.window = 1
+        c.flow(links[1], 0, 1)
+        c.receive()
+        # The other link has used up the window. The first message fails with c, and the others with the holder.
+        for client in holder, c:
+            client.send("close")
+            client.expect("close")
+    with connect(nodes) as c:
+        c.flow(c.receiver(f"/queues/{queue}"), 0, 3)
+        again = [split(c.receive().message) for _ in held]
+    assert [bare for _, _, bare in again] == [split(delivery.message)[2] for delivery in held]
+    assert [header[4] for header, _, _ in again] == [1, 1, 1]
+
+
 def test_an_echo_does_not_overtake_a_message_that_is_partly_sent(nodes):
     queue = declare(nodes)
     with Client(nodes.port("n1")).open().begin(window=1) as c:

@@ -300,9 +300,12 @@ static void on_started(struct subscription *s)
     amqp10_link_due(link_of(s));
 }
 
-// A message that is partly sent returns with the others, and so keeps its place among them. `w` may be NULL.
+// A message that is partly sent returns as a delivered one. `w` may be NULL.
 static void end_subscription(struct amqp10_link *l, enum queue_end cause, struct queue_wait *w)
 {
+    if (l->message.len > 0 && l->held_pos == 0) {
+        subscription_settle(&l->subscription, l->held_number, l->held_number, QUEUE_UNSENT);
+    }
     l->session->client->abandoned_count += !l->subscription.is_started && !l->subscription.is_lost;
     amqp10_credit_stop(l);
     list_remove(&l->stalled_link);

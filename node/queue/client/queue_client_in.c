@@ -527,7 +527,7 @@ bool queue_client_awaits(struct queue_session *s, struct queue_client_consumer *
 // be read this time either, and one stop would then run a job three times.
 static void mute_if_leaving(struct queue_session *s, struct queue_client_consumer *c, const struct queue_message *m)
 {
-    if (m->acquired_count > 0 && m->number > c->last && c->id != 0 && !c->is_no_ack && !s->is_closing && s->cb.is_leaving &&
+    if (m->acquired_count > 0 && m->number > c->last && c->id != 0 && !c->is_no_ack && s->cb.is_leaving &&
         s->cb.is_leaving(s->head.ctx, s)) {
         c->is_muted = true;
     }

@@ -76,6 +76,10 @@ static void translate_settle(struct queue_session *s, uint32_t consumer, uint64_
     while (first <= last && queue_numbers_settle(&c->numbers, &first, last, &log_first, &log_last)) {
         if (how == QUEUE_ABANDON) {
             add_settle(s, running, consumer, 0, c->last, QUEUE_RETURN);
+        } else if (how == QUEUE_UNSENT && running) {
+            c->last = log_first - 1;  // END gives back what follows as unseen.
+        } else if (how == QUEUE_UNSENT) {
+            add_settle(s, running, consumer, log_first, log_last, QUEUE_UNSEEN);
         } else {
             add_settle(s, running, consumer, log_first, log_last, how);
         }
