@@ -81,13 +81,13 @@ static bool was_stopped_while_starting(struct world *w, const char *queue, uint3
     return *node != 0 && world_was_stopped_while_starting(w, *node);
 }
 
-// For a classic queue, that counts as a crash (docs/start/guarantees.md, "What still needs confirms").
+// A classic queue can then miss results (docs/start/guarantees.md, "What still needs confirms").
 static void watch_starts(struct sim *s, void *arg, uint64_t unused)
 {
     struct pipelines *all = arg;
-    const bool has_results_crashed = was_stopped_while_starting(all->world, "results", &all->results_node);
-    const bool has_copies_crashed = was_stopped_while_starting(all->world, "copies", &all->copies_node);
-    if (has_results_crashed || has_copies_crashed) {
+    const bool may_miss_results = was_stopped_while_starting(all->world, "results", &all->results_node);
+    const bool may_miss_copies = was_stopped_while_starting(all->world, "copies", &all->copies_node);
+    if (may_miss_results || may_miss_copies) {
         pipeline_allow_loss(&all->pipeline);
     }
     if (!all->pipeline.has_ended) {
