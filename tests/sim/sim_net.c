@@ -9,13 +9,15 @@
 // With sim_faults.has_late_frames, the net also does what TCP does with short trouble. Most cuts only hold
 // their frames back until they heal. A verdict of "suspect" closes no lane, so a node may be alive again without
 // a reset. What was sent before a lane broke may arrive until the lane is connected again. On the
-// lanes that each worker has of its own, it may even arrive after what is sent on the new connection, since
-// such a lane changes between the worker's link and that of worker 0 (consensus/peer/net_share.c).
+// lanes that each worker has of its own, it may even arrive after what is sent on the new connection. The real
+// net rules that out (consensus/host/net.h), but the engines and sessions must not depend on it.
 //
 // Verdicts (decision 7): A takes B for alive while frames pass both ways (a beat's echo); dead soon after B's process
 // ended if its host still answers, or when B is back under a higher incarnation; else suspect after a second
 // of silence.
+#include "consensus/host/host_core.h"
 #include "node/base/crc32c.h"
+#include "node/base/minmax.h"
 #include "tests/sim/sim.h"
 #include <assert.h>
 #include <stdlib.h>
@@ -30,6 +32,7 @@ struct sim_lane {
     uint64_t queued;
     uint64_t last_at;    // Arrival of the latest frame: order.
     uint64_t late_epoch;  // Of a connection that has broken, and whose frames still arrive; 0 none.
+    uint64_t read_epoch;  // The newest of which a frame has been read.
     uint64_t stalled_until;
     struct list held;     // Packets that wait for the end of a stall or a cut, oldest first.
     bool is_overtaken;    // The frames of `late_epoch` wait in `late` until `late_until`, whatever else passes.
@@ -140,6 +143,23 @@ static void packet_free(void *arg)
     free(p);
 }
 
+// The window of the log lane does depend on the net's order: the receiver echoes the total of the last frame, and
+// takes a lower one for a new process. So an overtaken frame reaches the engines, but leaves that total alone.
+static void hand_over(struct host *h, struct sim_lane *x, const struct sim_packet *p, const struct frame *f)
+{
+    const struct net_upcalls *up = host_net_upcalls(h);
+    if (p->lane != LANE_LOG || p->epoch >= x->read_epoch) {
+        x->read_epoch = max_u64(x->read_epoch, p->epoch);
+        up->frame(up->ctx, p->from, p->lane, f);
+        return;
+    }
+    struct inflow *in = &host_peer(h, p->from)->inflow[f->worker];
+    const uint64_t received = in->received, noted = in->received_noted;
+    up->frame(up->ctx, p->from, p->lane, f);
+    in->received = received;
+    in->received_noted = noted;
+}
+
 // Takes the packet.
 static void deliver(struct sim *s, struct sim_packet *p)
 {
@@ -174,8 +194,7 @@ static void deliver(struct sim *s, struct sim_packet *p)
             to->has_read_overtaken = true;
         }
         s->running = to;
-        const struct net_upcalls *up = host_net_upcalls(to->host);
-        up->frame(up->ctx, p->from, p->lane, &f);
+        hand_over(to->host, x, p, &f);
         sim_node_wake(to, sim_range(s, 0, 30 * SIM_US));
         sim_check_node(to);
     }
