@@ -132,6 +132,28 @@ static void count_stops(struct pipeline *p)
     }
 }
 
+// A classic queue that moves to a stopping node takes its jobs back once more (docs/start/guarantees.md).
+static void count_move_into_stop(struct pipeline *p)
+{
+    uint32_t stopping = 0;
+    for (uint32_t node = 1; node <= world_nodes_count(p->world); node++) {
+        if (p->stops_under_way[node] & WORLD_RESTART) {
+            stopping |= 1u << node;
+        }
+    }
+    p->stopped_since_seen |= stopping;
+    const uint32_t leader = world_queue_leader(p->world, "/", "jobs");
+    if (leader == 0) {
+        return;
+    }
+    if (leader != p->jobs_node && (p->stopped_since_seen >> leader & 1)) {
+        p->stops_begun++;
+        p->stops_ended++;
+    }
+    p->jobs_node = leader;
+    p->stopped_since_seen = stopping;
+}
+
 static void on_tick(struct sim *s, void *arg, uint64_t unused)
 {
     struct pipeline *p = arg;
@@ -139,6 +161,9 @@ static void on_tick(struct sim *s, void *arg, uint64_t unused)
         return;
     }
     count_stops(p);
+    if (p->may_move_classic_jobs) {
+        count_move_into_stop(p);
+    }
     for (uint32_t i = 0; i < p->applications_count; i++) {
         step(p, &p->applications[i], s->now);
     }

@@ -37,6 +37,7 @@ struct pipeline {
     struct world *world;
     uint32_t result_bytes;
     uint64_t tick_ns;  // In each, a feeder sends a job and a worker handles a few.
+    bool may_move_classic_jobs;
     bool is_feeding;
 
     struct pipeline_application applications[PIPELINE_APPLICATIONS_MAX];
@@ -48,6 +49,8 @@ struct pipeline {
     uint32_t stops_before[PIPELINE_JOBS_MAX + 1];      // Those that ended before its first delivery.
     uint32_t stops_begun, stops_ended;                 // Restarts and drains.
     uint32_t stops_under_way[PIPELINE_NODES_MAX + 1];  // By node, as bits of enum world_fault.
+    uint32_t jobs_node;                                // Where the queue of the jobs was last seen.
+    uint32_t stopped_since_seen;                       // A bit for each node.
     bool has_ended;
 };
 
@@ -57,7 +60,7 @@ json_t *pipeline_declaration(const char *jobs_arguments, const char *results_arg
 
 struct pipeline_application *pipeline_add(struct pipeline *p, enum pipeline_role role,
                                           enum default_protocol protocol, uint32_t node);
-void pipeline_start(struct pipeline *p);  // Applications may still be added.
+void pipeline_start(struct pipeline *p);       // Applications may still be added.
 void pipeline_allow_loss(struct pipeline *p);  // The jobs that have run so far need no result.
 // Whether every job that a feeder has taken up was confirmed, and its result has arrived. If not, it says
 // why.

@@ -54,6 +54,7 @@ static void *create(struct world *w)
     struct pipeline *p = &all->pipeline;
     *p = (struct pipeline){.world = w, .is_feeding = true, .tick_ns = sim_range(s, 10 * SIM_MS, 40 * SIM_MS)};
     p->result_bytes = sim_chance(s, 2) ? 100 : 16000;
+    p->may_move_classic_jobs = jobs == CLASSIC;
     pipeline_add(p, PIPELINE_FEEDER, DEFAULT_AMQP09, world_any_node(w));
     pipeline_add(p, PIPELINE_FEEDER, DEFAULT_MQTT, world_any_node(w));
     for (uint64_t n = sim_range(s, 1, 3); n > 0; n--) {
