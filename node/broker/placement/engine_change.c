@@ -217,6 +217,8 @@ static bool serve_request(struct task *t, const struct engine_view *v)
         answer(t, RC_EXISTS, "the queue is on that node");
     } else if (!is_up(t->broker, node)) {
         answer(t, RC_NOT_CONNECTED, "the node is not running");
+    } else if (queue_is_barred_from(t->broker, t->queue, node)) {
+        answer(t, RC_NOT_CONNECTED, MEMBER_NODE_LEAVING);
     } else if (at < 0 && v->record->members_count == LIMIT_VOTERS) {
         answer(t, RC_TOO_LARGE, "the queue has as many members as a queue can have");
     } else if (at >= 0 && !queue_member_wants_vote(t->queue, (uint32_t)at)) {
@@ -285,7 +287,7 @@ static void run(struct task *t)
     t->is_paced = true;
     host_pace_group(b->config.host, t->group,
                     v.state.destination == status.leader_node ? 0 : v.state.destination);
-    v.is_overdue = is_overdue(t, g, v.state.destination);
+    v.is_overdue = is_overdue(t, g, v.state.destination) || queue_is_barred_from(b, q, v.state.destination);
     if (t->request && serve_request(t, &v)) {
         return;
     }
@@ -293,7 +295,7 @@ static void run(struct task *t)
     if (step.kind == ENGINE_WRITE && v.is_overdue && v.state.destination != status.leader_node) {
         log_warning(
             "queue '%s' in vhost '%s' stays on this node: the node it was to move to is down or makes no "
-            "progress",
+            "progress, or is being decommissioned",
             escape_name(q->pub.name).text, escape_name(span_str(q->vhost->name)).text);
     }
     take_step(t, g, &step);

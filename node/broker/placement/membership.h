@@ -71,6 +71,8 @@ __attribute__((format(printf, 3, 4))) void change_answer(struct change *c, enum 
 enum step change_step(struct change *c);
 // Whether the record asks this node's replica to take over.
 bool queue_survives_here(const struct broker *b, const struct queue *q);
+// Whether the node is being decommissioned and has no replica of the queue, so that it must not get one.
+bool queue_is_barred_from(struct broker *b, const struct queue *q, uint32_t node_id);
 bool node_is_gone(struct broker *b, uint32_t node_id);
 bool queue_member_is_joining(const struct queue *q, uint32_t i);
 bool queue_member_is_filling(const struct queue *q, uint32_t i);

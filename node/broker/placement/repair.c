@@ -186,6 +186,9 @@ static void abandon(struct task *t, const struct moving *m)
 static bool is_stalled(struct broker *b, struct planner_cluster *c, struct moving *m)
 {
     const uint64_t now = membership_now(b);
+    if (queue_is_barred_from(b, m->queue, m->move.to)) {
+        return true;
+    }
     if (m->move.to == 0 || is_up(c, m->move.to)) {
         m->down_at = 0;
         return false;
