@@ -86,6 +86,12 @@ uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queu
     return leader;
 }
 
+uint32_t world_queue_members(struct world *w, uint32_t node, const char *vhost, const char *queue)
+{
+    thread_visit(machine_of(w, node));
+    return image_queue_members(vhost, queue);
+}
+
 bool world_publish_waits_behind_chunks(struct world *w, uint32_t node, const char *vhost, const char *stream)
 {
     thread_visit(machine_of(w, node));

@@ -146,7 +146,9 @@ static void count_move_into_stop(struct pipeline *p)
     if (leader == 0) {
         return;
     }
-    if (leader != p->jobs_node && (p->stopped_since_seen >> leader & 1)) {
+    // A move has at most two members. A queue that a policy replicates has three, and only elects a leader.
+    const bool has_moved = leader != p->jobs_node && world_queue_members(p->world, leader, "/", "jobs") <= 2;
+    if (has_moved && (p->stopped_since_seen >> leader & 1)) {
         p->stops_begun++;
         p->stops_ended++;
     }

@@ -184,6 +184,12 @@ bool image_leads(const char *vhost, const char *queue)
                       queue_known_leader(queues, q->target) == node->cluster.identity.node_id);
 }
 
+uint32_t image_queue_members(const char *vhost, const char *queue)
+{
+    const struct broker_queue *q = find_queue(vhost, queue);
+    return q ? q->target->members_count : 0;
+}
+
 bool image_publish_waits_behind_chunks(const char *vhost, const char *stream)
 {
     const struct broker_queue *q = find_queue(vhost, stream);
