@@ -2,6 +2,7 @@
 #include "node/broker/queue_draft.h"
 #include "node/base/reply_code.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/record.h"
 #include "node/broker/standby_records.h"
 
 void draft_init(struct draft *d, const struct queue *q)
@@ -42,6 +43,20 @@ void draft_announce(struct draft *d, uint32_t at, uint32_t node_id, bool is_non_
     d->is_announcing = true;
 }
 
+// The metadata here may be too old to show that a new member's node is being decommissioned.
+static void require_same_placement(const struct queue *q, const struct draft *d, struct meta_command *m)
+{
+    struct broker *b = q->vhost->broker;
+    for (uint32_t i = 0; i < d->count; i++) {
+        const struct broker_node *node = broker_node_by_id(b, d->members[i].node_id);
+        if (d->members[i].replica_id == 0 && node != NULL) {
+            const struct meta_path path = path_placement(node->name);
+            const uint64_t version = record_version(b, &path);
+            meta_require(m, &path, version != 0 ? META_IF_VERSION : META_IF_ABSENT, version);
+        }
+    }
+}
+
 void draft_command(const struct queue *q, struct draft *d, struct meta_command *m)
 {
     struct queue_target founding;
@@ -56,6 +71,7 @@ void draft_command(const struct queue *q, struct draft *d, struct meta_command *
     meta_put(m, &path, buf_span(&payload), META_IF_VERSION, d->version);
     if (d->is_announcing) {
         meta_allocate_ids(m, (uint32_t)payload.len - 8, 1);
+        require_same_placement(q, d, m);
     }
     buf_deinit(&payload);
 }

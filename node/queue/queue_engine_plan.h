@@ -27,7 +27,7 @@ struct engine_view {
     const struct queue_target *record;      // Its members.
     const struct consensus_status *status;  // Of the leader, which is ready.
     uint32_t down;                          // Bit i: the node of the record's member i is down.
-    bool is_overdue;                        // The move has missed its deadline.
+    bool is_overdue;  // The move has missed its deadline, or its destination must get no replica.
 };
 
 enum engine_step_kind {

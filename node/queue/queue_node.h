@@ -11,10 +11,13 @@ struct queue_record;
 struct queue_peer {
     bool is_alive;     // This node can reach it.
     bool is_draining;  // It is in maintenance mode.
+    bool is_leaving;   // It is being decommissioned, and must get no new replica.
     bool is_retired;   // It was forgotten or lost its disk, and this id never returns.
     // Of a retired id: the node that is to get its replicas without a move of the planner, or 0.
     uint32_t successor;
 };
+
+#define QUEUE_NODE_LEAVING "the node is being decommissioned"
 
 // What a driver may use on one worker.
 struct queue_driver_env {

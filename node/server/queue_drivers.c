@@ -89,7 +89,8 @@ static struct queue_peer describe_node(void *ctx, uint32_t node_id)
     const struct broker_node *known = broker_node_by_id(w->broker, node_id);
     if (known != NULL || !broker_node_is_retired(w->broker, node_id)) {
         return (struct queue_peer){.is_alive = host_node_is_alive(w->host, node_id),
-                                   .is_draining = known != NULL && known->is_draining};
+                                   .is_draining = known != NULL && known->is_draining,
+                                   .is_leaving = known != NULL && known->is_leaving};
     }
     const struct broker_node *successor = feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(w->broker))
                                               ? NULL

@@ -14,6 +14,7 @@
 #include "node/base/retry.h"
 #include "node/broker/placement/membership.h"
 #include "node/broker/placement/replicas.h"
+#include "node/queue/queue_node.h"
 #include <stdlib.h>
 
 enum {
@@ -218,7 +219,7 @@ static bool serve_request(struct task *t, const struct engine_view *v)
     } else if (!is_up(t->broker, node)) {
         answer(t, RC_NOT_CONNECTED, "the node is not running");
     } else if (queue_is_barred_from(t->broker, t->queue, node)) {
-        answer(t, RC_NOT_CONNECTED, MEMBER_NODE_LEAVING);
+        answer(t, RC_NOT_CONNECTED, QUEUE_NODE_LEAVING);
     } else if (at < 0 && v->record->members_count == LIMIT_VOTERS) {
         answer(t, RC_TOO_LARGE, "the queue has as many members as a queue can have");
     } else if (at >= 0 && !queue_member_wants_vote(t->queue, (uint32_t)at)) {
@@ -287,16 +288,16 @@ static void run(struct task *t)
     t->is_paced = true;
     host_pace_group(b->config.host, t->group,
                     v.state.destination == status.leader_node ? 0 : v.state.destination);
-    v.is_overdue = is_overdue(t, g, v.state.destination) || queue_is_barred_from(b, q, v.state.destination);
+    const bool is_barred = queue_is_barred_from(b, q, v.state.destination);
+    v.is_overdue = is_overdue(t, g, v.state.destination) || is_barred;
     if (t->request && serve_request(t, &v)) {
         return;
     }
     const struct engine_step step = engine_plan_next(&v);
     if (step.kind == ENGINE_WRITE && v.is_overdue && v.state.destination != status.leader_node) {
-        log_warning(
-            "queue '%s' in vhost '%s' stays on this node: the node it was to move to is down or makes no "
-            "progress, or is being decommissioned",
-            escape_name(q->pub.name).text, escape_name(span_str(q->vhost->name)).text);
+        log_warning("queue '%s' in vhost '%s' stays on this node: the node it was to move to %s",
+                    escape_name(q->pub.name).text, escape_name(span_str(q->vhost->name)).text,
+                    is_barred ? "is being decommissioned" : "is down or makes no progress");
     }
     take_step(t, g, &step);
 }

@@ -8,7 +8,7 @@
 #include "node/base/log.h"
 #include "node/base/rare.h"
 #include "node/broker/placement/repair.h"
-#include "node/broker/record.h"
+#include "node/queue/queue_node.h"
 
 // ---- looking -----------------------------------------------------------------------------------------------------
 
@@ -96,7 +96,8 @@ static bool can_remove(struct broker *b, const struct queue *q, const struct con
 static void on_written(void *ctx, const struct meta_result *r)
 {
     struct change *c = ctx;
-    const bool has_node_changed = (r->rc == RC_NOT_FOUND || r->rc == RC_EXISTS) && r->failed_op > 0;  // See write_record_if.
+    // See write_record_if_present and draft_command.
+    const bool has_node_changed = (r->rc == RC_NOT_FOUND || r->rc == RC_EXISTS) && r->failed_op > 0;
     if (!change_come_back(c) || r->rc == RC_OK || r->rc == RC_CONFLICT || has_node_changed) {
         return;  // Another's write: looked at afresh.
     }
@@ -115,14 +116,15 @@ void queue_lost_command(const struct queue *q, uint32_t at, struct meta_command 
     draft_command(q, &d, m);
 }
 
-// Unless `path` is NULL, the write takes effect only if the store has that version of a node's record. 0 stands for none.
-static enum step write_record_if(struct change *c, struct draft *d, const struct meta_path *path, uint64_t version)
+// Unless `node` is NULL, the write takes effect only if the store still has that node's record as it is known here.
+static enum step write_record_if_present(struct change *c, struct draft *d, const struct broker_node *node)
 {
     struct broker *b = c->broker;
     struct meta_command m;
     draft_command(c->queue, d, &m);
-    if (path != NULL) {
-        meta_require(&m, path, version != 0 ? META_IF_VERSION : META_IF_ABSENT, version);
+    if (node != NULL) {
+        const struct meta_path path = path_node(node->name);
+        meta_require(&m, &path, META_IF_VERSION, node->version);
     }
     change_move(c, PLACE_ASKING, 0);
     metastore_submit(b->config.metastore, b->config.worker, &m, STORE_MS, on_written, c);
@@ -132,7 +134,7 @@ static enum step write_record_if(struct change *c, struct draft *d, const struct
 
 static enum step write_record(struct change *c, struct draft *d)
 {
-    return write_record_if(c, d, NULL, 0);
+    return write_record_if_present(c, d, NULL);
 }
 
 // ---- proof -------------------------------------------------------------------------------------------------------
@@ -243,9 +245,7 @@ static enum step step_removed(struct change *c, struct group *g, const struct co
         // The metadata here may be older than the queue's log. If the member was removed because its node is gone,
         // its place must stay, so the store checks that the node is still there.
         draft_drop(&d, i);
-        const struct broker_node *node = broker_node_by_id(b, node_id);
-        const struct meta_path path = path_node(node->name);
-        return write_record_if(c, &d, &path, node->version);
+        return write_record_if_present(c, &d, broker_node_by_id(b, node_id));
     }
     return write_record(c, &d);
 }
@@ -300,10 +300,6 @@ static enum step announce(struct change *c, const struct consensus_status *s, st
         change_answer(c, RC_INVALID, "the queue is not replicated");  // It has changed its engine meanwhile.
         return STEP_NOTHING;
     }
-    if (queue_is_barred_from(c->broker, q, move.to)) {
-        change_answer(c, RC_NOT_CONNECTED, MEMBER_NODE_LEAVING);
-        return STEP_NOTHING;
-    }
     const uint32_t count = q->pub.target->members_count;
     const int from = queue_place_of_node(q, move.from);
     uint32_t at = from >= 0 && is_vacant(c->broker, q, s->config, (uint32_t)from) ? (uint32_t)from : count;
@@ -317,9 +313,7 @@ static enum step announce(struct change *c, const struct consensus_status *s, st
     struct draft d;
     draft_init(&d, q);
     draft_announce(&d, at, move.to, is_non_voter);
-    // The metadata here may be too old to show that the node is leaving, so the store checks that too.
-    const struct meta_path path = path_placement(broker_node_by_id(c->broker, move.to)->name);
-    return write_record_if(c, &d, &path, record_version(c->broker, &path));
+    return write_record(c, &d);
 }
 
 static enum step request_add(struct change *c, const struct consensus_status *s)
@@ -345,6 +339,10 @@ static enum step request_add(struct change *c, const struct consensus_status *s)
     }
     if (!is_up(b, r->what.node_id)) {
         change_answer(c, RC_NOT_CONNECTED, "the node is not running");
+        return STEP_NOTHING;
+    }
+    if (queue_is_barred_from(b, c->queue, r->what.node_id)) {
+        change_answer(c, RC_NOT_CONNECTED, QUEUE_NODE_LEAVING);
         return STEP_NOTHING;
     }
     return announce(c, s, (struct replica_move){.to = r->what.node_id}, r->what.how == MEMBER_NON_VOTER);
@@ -424,6 +422,9 @@ static enum step step_move(struct change *c, struct group *g, const struct conse
     const int from = queue_place_of_node(q, move.from), to = queue_place_of_node(q, move.to);
     if (move.to != 0 && (to < 0 ? !is_up(b, move.to) : !is_in_service(b, q, (uint32_t)to))) {
         return STEP_NOTHING;
+    }
+    if (queue_is_barred_from(b, q, move.to)) {
+        return STEP_NOTHING;  // The planner drops the move.
     }
     if (move.to != 0 && to < 0 && (q->pub.target->members_count < LIMIT_VOTERS || q->pub.vacant != 0)) {
         return announce(c, s, move, from >= 0 && !queue_member_wants_vote(q, (uint32_t)from));

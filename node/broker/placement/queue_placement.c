@@ -12,7 +12,13 @@
 
 static int usability(const struct planner_node *n)
 {
-    return n->is_up + (n->is_up && !n->is_draining && !n->is_leaving);
+    if (!n->is_up) {
+        return 0;
+    }
+    if (n->is_leaving) {
+        return 1;
+    }
+    return n->is_draining ? 2 : 3;
 }
 
 // Whether `a` leads a new queue in preference to `b`. A node that is down, in maintenance mode or leaving is

@@ -27,7 +27,6 @@ bool broker_queue_is_on(const struct broker_queue *q, uint32_t node_id);
 // leaders of earlier releases say the same, and have no other way to tell it from a change that may still
 // happen.
 #define MEMBER_REMOVAL_REFUSED "without it the members that are up would be no majority"
-#define MEMBER_NODE_LEAVING "the node is being decommissioned"
 
 // ---- planning ----
 

@@ -375,7 +375,9 @@ static void verb_grow(struct mgmt_request *r)
         return;
     }
     const struct broker_node *n = request_node(r, 0, true);
-    if (n) {
+    if (n && n->is_leaving) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "node %s is being decommissioned", request_arg(r, 0));
+    } else if (n) {
         what.node_id = n->node_id;
         struct sweep *s = mem_zalloc(sizeof(*s));
         *s = (struct sweep){.request = r, .what = what, .only_even = only_even};

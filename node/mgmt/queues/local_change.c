@@ -6,7 +6,6 @@
 // Only answers that another try could change are asked again: no leader here, busy, on its way. Asking twice
 // does no harm, since what is asked for is a state ("the node has a replica"), not a step.
 #include "node/base/mem.h"
-#include "node/broker/placement/replicas.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include "node/mgmt/queues/queue_request.h"
 #include <stdio.h>
@@ -94,11 +93,6 @@ static json_t *make_request(void *ctx, uint32_t left_ms)
 void mgmt_member_change(struct mgmt *mgmt, const struct broker_queue *q, const struct broker_member_change *what,
                         uint32_t timeout_ms, queue_done_fn *done, void *ctx)
 {
-    const struct broker_node *node = broker_node_by_id(mgmt->broker, what->node_id);
-    if (!what->is_removal && node && node->is_leaving && !broker_queue_is_on(q, what->node_id)) {
-        done(ctx, RC_NOT_CONNECTED, MEMBER_NODE_LEAVING);
-        return;
-    }
     if (queue_type_traits(q->type)->has_driver) {
         queue_change_replica(mgmt->queues, q->target, what->node_id, what->is_removal, done, ctx);
         return;

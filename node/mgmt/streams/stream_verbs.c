@@ -22,8 +22,7 @@ static void verb_add_replica(struct mgmt_request *r)
     const uint64_t stream = request_stream(r, request_arg(r, 0));
     const uint32_t node = stream ? request_node_id(r, request_arg(r, 1)) : 0;
     if (node) {
-        const struct broker_member_change what = {.node_id = node};
-        mgmt_member_change(r->mgmt, request_queue(r), &what, request_left_ms(r), mgmt_queue_done, r);
+        stream_add_replica(request_streams(r), stream, node, mgmt_queue_done, r);
     }
 }
 

@@ -160,7 +160,8 @@ void members_request(struct stream_replica *r, enum stream_question action, uint
     if (!can_change(r)) {
         return;
     }
-    if (action == QUESTION_ADD_REPLICA && position < 0 && g.members_count < LIMIT_VOTERS) {
+    if (action == QUESTION_ADD_REPLICA && position < 0 && g.members_count < LIMIT_VOTERS &&
+        !stream_node(r->service, node).is_leaving) {
         add_learner(&g, node);
         stream_write_grant(r->stream, &g);
     } else if (action == QUESTION_TRANSFER && position >= 0) {
@@ -228,10 +229,12 @@ static void follow_move(struct stream_replica *r)
     const uint64_t now = r->service->now_ns;
     if (now >= r->move_at_ns) {
         const int to = stream_member_position(g, g->move_to);
-        const bool is_up = g->move_to == 0 || stream_node(r->service, g->move_to).is_alive;
-        if (is_up && g->move_to != 0 && to < 0 && g->members_count < LIMIT_VOTERS) {
+        const struct stream_node target =
+            g->move_to != 0 ? stream_node(r->service, g->move_to) : (struct stream_node){.is_alive = true};
+        const bool is_usable = target.is_alive && (to >= 0 || !target.is_leaving);
+        if (is_usable && g->move_to != 0 && to < 0 && g->members_count < LIMIT_VOTERS) {
             members_request(r, QUESTION_ADD_REPLICA, g->move_to);
-        } else if (is_up && (to < 0 || g->members[to].is_voter)) {
+        } else if (is_usable && (to < 0 || g->members[to].is_voter)) {
             members_request(r, QUESTION_DELETE_REPLICA, g->move_from);
         }
         // After a pause that was in vain, publishers get as much time again.

@@ -90,6 +90,7 @@ static struct stream_node describe_node(void *ctx, uint32_t node_id)
     const struct queue_peer p = env_of(ctx)->node(env_of(ctx)->ctx, node_id);
     return (struct stream_node){.is_alive = p.is_alive,
                                 .is_draining = p.is_draining,
+                                .is_leaving = p.is_leaving,
                                 .is_retired = p.is_retired,
                                 .successor = p.successor};
 }

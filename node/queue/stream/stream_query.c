@@ -3,6 +3,7 @@
 //
 // Every question may be repeated without harm. An action has no answer of its own: the leader takes the next
 // step each time it is asked, and the action is done when this worker sees the wanted grant.
+#include "node/queue/queue_node.h"
 #include "node/queue/stream/stream_parts.h"
 #include "node/queue/stream/stream_passive.h"
 #include "node/queue/stream/stream_stats.h"
@@ -155,6 +156,9 @@ static struct verdict judge_add(const struct stream_query *q, const struct strea
 {
     if (stream_member_position(&st->grant, node) >= 0) {
         return (struct verdict){q->has_begun ? RC_OK : RC_EXISTS, "the node already has a replica"};
+    }
+    if (stream_node(st->service, node).is_leaving) {
+        return (struct verdict){RC_NOT_CONNECTED, QUEUE_NODE_LEAVING};
     }
     if (st->grant.members_count == LIMIT_VOTERS) {
         return (struct verdict){RC_TOO_LARGE, "a stream can have at most 7 replicas"};

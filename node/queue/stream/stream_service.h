@@ -57,6 +57,7 @@ struct stream_record {
 struct stream_node {
     bool is_alive;     // This node can reach it.
     bool is_draining;  // It is in maintenance mode.
+    bool is_leaving;   // It is being decommissioned, and must get no new replica.
     bool is_retired;   // It was forgotten or lost its disk, and this id never returns.
     // Of a retired id: the node that is to get its replicas without a move of the planner, or 0.
     uint32_t successor;

@@ -83,7 +83,8 @@ START_TEST(commands_add_no_replica)
     wait_ms(500);
     json_t *requests[] = {world_request("add_member", "quorum", name(LEAVING), NULL),
                           world_request("add_replica", "stream", name(LEAVING), NULL),
-                          world_request("grow", name(LEAVING), "all", NULL)};
+                          world_request("grow", name(LEAVING), "all", NULL),
+                          world_request("grow", name(LEAVING), "all", "--dry-run", NULL)};
     for (size_t i = 0; i < sizeof(requests) / sizeof(requests[0]); i++) {
         json_t *result = NULL;
         start(2, requests[i], &result);
@@ -131,6 +132,43 @@ START_TEST(a_move_that_has_no_replica_there_yet_is_taken_back)
 }
 END_TEST
 
+// Its leader gets the request before it learns of the decommissioning.
+START_TEST(a_stream_whose_leader_was_paused_adds_no_replica)
+{
+    begin();
+    declare(3, "stream", STREAM_OF_ONE, 0);
+    ck_assert(world_inject(fixture.world, WORLD_PAUSE, 3, 0, 800 * SIM_MS));
+    json_t *result = NULL;
+    start(2, world_request("add_replica", "stream", name(LEAVING), NULL), &result);
+    wait_ms(200);
+    start_decommission(LEAVING);
+    expect_refusal(&result);
+    for (int i = 0; i < 200; i++) {
+        expect_no_replica("stream");
+        wait_ms(5);
+    }
+    end();
+}
+END_TEST
+
+START_TEST(a_new_queue_prefers_a_drained_node)
+{
+    begin();
+    start_decommission(LEAVING);
+    wait_ms(500);
+    for (uint32_t node = 1; node < LEAVING; node++) {
+        RUN(node, "drain");
+    }
+    declare(LEAVING, "new", CLASSIC, 0);
+    AWAIT(figure(1, "new", "messages") >= 0);
+    expect_no_replica("new");
+    for (uint32_t node = 1; node < LEAVING; node++) {
+        RUN(node, "revive");
+    }
+    end();
+}
+END_TEST
+
 // The pause keeps the queue's leader from beginning the move. A move that was kept would go on once both
 // nodes are to stay.
 START_TEST(a_planned_move_that_has_not_begun_is_dropped)
@@ -160,6 +198,8 @@ int main(void)
     tcase_add_test(quick, commands_add_no_replica);
     tcase_add_test(quick, a_move_that_has_waited_for_another_is_refused);
     tcase_add_test(quick, a_move_that_has_no_replica_there_yet_is_taken_back);
+    tcase_add_test(quick, a_stream_whose_leader_was_paused_adds_no_replica);
+    tcase_add_test(quick, a_new_queue_prefers_a_drained_node);
     tcase_add_test(quick, a_planned_move_that_has_not_begun_is_dropped);
     return run_parts(suite);
 }
