@@ -198,6 +198,7 @@ struct sim_node {
     bool is_composed;
     struct list wal_done;  // Completions on their way to the worker.
     uint64_t closed_told_at;  // When the worker hears of the WAL file that was closed last.
+    uint64_t closed_seq, retired_seq;  // The last WAL file that was closed, and the last that was flushed and retired.
     struct buf pending_cuts;  // sim_check.c: truncations handed to the WAL and not yet durable.
     void *machines[SIM_GROUPS_MAX];
     struct group *groups[SIM_GROUPS_MAX];

@@ -248,6 +248,7 @@ static void on_wal_file_closed(void *ctx, uint64_t seq)
     struct sim_node *n = ctx;
     struct sim *s = n->sim;
     s->counters.wal_files++;
+    n->closed_seq = seq;
     // The worker's inbox keeps the order of these notices, and the store relies on that.
     const uint64_t at = s->now + sim_range(s, SIM_US, 20 * SIM_US);
     n->closed_told_at = at > n->closed_told_at ? at : n->closed_told_at;
@@ -258,6 +259,7 @@ static void retire(struct sim *s, void *arg, uint64_t seq)
 {
     struct sim_node *n = arg;
     (void)s;
+    n->retired_seq = seq;
     wal_retire(store_wal(n->store), seq);
 }
 

@@ -14,6 +14,7 @@ enum { LOAD_EVENTS_MAX = 90000, SEQ_BITS = 24 };
 // Bounds of the liveness phase.
 #define LED_MAX (10 * SIM_S)
 #define REST_MAX (60 * SIM_S)
+#define JOBS_PER_WAL_FILE 8  // On the cold executor, to flush one and write the checkpoint.
 
 // ---- events -----------------------------------------------------------------------------------------------
 
@@ -374,16 +375,30 @@ static bool all_are_awake(struct sim *s)
     return is_all;
 }
 
+// With tiny WAL files and a slow disk, hundreds of closed files can wait for their flush, and a snapshot that keeps
+// entries waits behind them. Returns how long the files that wait now may take.
+static uint64_t wal_backlog_ns(const struct sim *s)
+{
+    uint64_t files = 0;
+    for (const struct sim_node *n = s->nodes; n < s->nodes + s->nodes_count; n++) {
+        if (n->is_up && n->closed_seq > n->retired_seq + files) {
+            files = n->closed_seq - n->retired_seq;
+        }
+    }
+    return files * JOBS_PER_WAL_FILE * (s->faults.cold_delay_min + s->faults.cold_delay_spread);
+}
+
 // All faults end; whoever is down comes back. Every group must have a leader that commits within LED_MAX (after a bit that
 // turned before was found, if that comes later), and everything come to rest (members replaced and level, every request
-// answered, queues drained) within REST_MAX.
+// answered, queues drained) within REST_MAX. That time is extended once, for the WAL files that are left then.
 static void calm_down(struct sim *s)
 {
     s->is_calm = true;
     sim_log(s, "calm");
     sim_net_heal(s);
-    const uint64_t start = s->now, end = s->now + REST_MAX;
-    bool is_led = false;
+    const uint64_t start = s->now;
+    uint64_t end = start + REST_MAX;
+    bool is_led = false, is_extended = false;
     while (!s->is_violated && s->now < end) {
         for (uint32_t i = 0; i < s->nodes_count; i++) {
             struct sim_node *n = &s->nodes[i];
@@ -410,9 +425,14 @@ static void calm_down(struct sim *s)
             return;
         }
         sim_run_until(s, s->now + 50 * SIM_MS);
+        if (s->now >= end && !is_extended) {
+            is_extended = true;
+            end += wal_backlog_ns(s);
+            sim_log(s, "%llu ms are added for closed WAL files", (unsigned long long)(wal_backlog_ns(s) / SIM_MS));
+        }
     }
     show_groups(s);
-    sim_violation(s, "%llu s after the last fault not everything has come to rest", REST_MAX / SIM_S);
+    sim_violation(s, "%llu s after the last fault not everything has come to rest", (end - start) / SIM_S);
 }
 
 void sim_counters_add(struct sim_counters *to, const struct sim_counters *from)
