@@ -65,7 +65,11 @@ void __wrap_rate_refund(struct rate_bucket *b, uint64_t cost_ns, uint64_t taken_
     __real_rate_refund(b, cost_ns, taken_ns, now_ns);
     const uint64_t full_at = max_u64(b->shared_full_at, kernel_mono_ns());
     const uint64_t earliest = replay_without(b, cost_ns, taken_ns);
-    if (full_at < earliest) {
+    // A thread that has paused since it read the clock cannot know what the bucket has regained meanwhile.
+    const uint64_t unseen_ns = min_u64(cost_ns, kernel_mono_ns() - min_u64(now_ns, kernel_mono_ns()));
+    if (full_at < earliest && full_at + unseen_ns >= earliest) {
+        forget(b);
+    } else if (full_at < earliest) {
         kernel_panic("refunds %llu ns more to a rate than the payment still costs it",
                      (unsigned long long)(earliest - full_at));
     }
