@@ -124,6 +124,20 @@ static void read_recovery_point(struct jobs *j, const json_t *answer)
     sim_log(j->sim, "operator: the recovery point is at %.3f s", (double)j->recovery_ns / SIM_S);
 }
 
+static bool has_standby_lacked_node_lately(const struct jobs *j)
+{
+    const uint32_t absences =
+        WORLD_KILL | WORLD_POWER_CUT | WORLD_RESTART | WORLD_PAUSE | WORLD_CUT_OFF | WORLD_BROKEN_LINK;
+    for (uint32_t node = 1; node <= world_nodes_count(j->world); node++) {
+        const uint64_t fault_ns = world_last_fault_ns(j->world, absences, node);
+        if (world_site_of(j->world, node) == WORLD_SECOND_SITE && fault_ns != 0 &&
+            j->sim->now < fault_ns + SIM_S) {
+            return true;
+        }
+    }
+    return false;
+}
+
 // A queue that was declared again voids the promise. While a node is down the operator waits instead, and the
 // promise must hold again afterwards. A node without a majority may show an old state.
 static void note_if_incomplete(struct jobs *j, const json_t *answer)
@@ -133,7 +147,10 @@ static void note_if_incomplete(struct jobs *j, const json_t *answer)
     }
     const char *error = json_string_value(cell(answer, 0, ERROR_COLUMN));
     j->has_lacked_node |= strstr(error, "node that is down") || strstr(error, "follow without it");
-    if (!j->has_deleted && !j->has_lacked_node && world_unproven_passes(j->world, j->asked_node) == 0) {
+    // The status has room for one error, so one of the primary can hide that the standby lacks a node too.
+    const bool may_lack_node = strstr(error, "on the primary") && has_standby_lacked_node_lately(j);
+    if (!j->has_deleted && !j->has_lacked_node && !may_lack_node &&
+        world_unproven_passes(j->world, j->asked_node) == 0) {
         sim_violation(j->sim, "the standby is incomplete without a reason: %s", j->last_answer);
     }
     j->accepts_incomplete = j->has_deleted && j->ending == ENDING_FORCED;
