@@ -171,6 +171,9 @@ void path_direct_failed(struct peer *p, enum link_fault fault, uint64_t begun_at
     r->is_failing = true;
     // A peer that has answered the hello was not away when the dial began.
     r->failed_at = fault == LINK_FAULT_LARGE_PACKETS ? net_now(p->net) : begun_at;
+    if (fault == LINK_FAULT_REFUSED) {
+        r->refused_at = begun_at;
+    }
     if (fault != LINK_FAULT_REFUSED) {
         r->is_refusal_misleading = false;
     } else if (r->bridge != 0 && link_is_open(p->lanes[LANE_CONTROL].out)) {
@@ -382,5 +385,8 @@ void path_describe(const struct peer *p, struct peer_info *out)
         out->has_stopped =
             p->liveness.verdict == NODE_DEAD && r->closed_at != 0 && r->closed_at + STEADY_NS >= r->alive_at;
     }
-    out->is_end_proven = out->has_stopped && p->liveness.verdict == NODE_DEAD && r->has_closed_directly;
+    // Once the dials fail in another way, a new process may be running unseen.
+    const bool still_refuses = now < r->refused_at + STEADY_NS;
+    out->is_end_proven =
+        out->has_stopped && p->liveness.verdict == NODE_DEAD && r->has_closed_directly && still_refuses;
 }

@@ -104,6 +104,7 @@ struct path {
     bool is_failing;          // The last direct dial has failed.
     enum link_fault fault;    // Why the last one that failed did so, and when it was begun.
     uint64_t failed_at;
+    uint64_t refused_at;      // When the last one that was refused was begun.
     uint64_t working_at;      // Since when all probes have succeeded, unless is_failing.
     bool is_refusal_misleading;  // Direct dials were refused while the peer ran, so that is no sign of its death.
     bool is_refusal_held;     // A refusal has not been passed to the failure detector (path_takes_refusal).

@@ -161,7 +161,7 @@ struct peer_info {
     uint32_t seen_by_count;
     uint64_t cut_ns;
     bool has_stopped;               // Its process is gone, as opposed to being cut off by resets.
-    bool is_end_proven;             // It has also closed a direct link in good order, which no running node does.
+    bool is_end_proven;             // It has also closed a direct link in good order, which no running node does, and still refuses.
 };
 void peer_net_each(struct peer_net *n, void (*each)(void *ctx, const struct peer_info *p), void *ctx);
 // formation_decide with what the net knows of the `names` on the configured list. out->via is borrowed until the peer

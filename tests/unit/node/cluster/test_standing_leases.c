@@ -376,6 +376,23 @@ START_TEST(a_close_before_a_reconnect_is_no_sign_that_a_node_has_ended)
 }
 END_TEST
 
+// The next leader sees the other node's process end, and misses that a new one starts and gets a lease.
+START_TEST(the_end_of_an_earlier_process_does_not_end_a_lease)
+{
+    struct world *w = fixture.world;
+    ck_assert(world_inject(w, WORLD_KILL, other, 0, 300 * SIM_MS));
+    wait_ms(200);
+    ck_assert(world_inject(w, WORLD_CUT_OFF, healthy, 0, 2 * SIM_S));
+    wait_ms(1990);
+    ck_assert(world_holds_lease(w, other));
+    ck_assert(world_inject(w, WORLD_CUT_OFF, other, 0, LONG_NS));
+    wait_ms(200 + 100 * (uint64_t)_i);
+    ck_assert(world_inject(w, WORLD_KILL, leader, 0, 50 * SIM_MS));
+    change(world_request("add_user", "new", "secret", NULL));
+    ck_assert(!world_holds_lease(w, other));
+}
+END_TEST
+
 static void add_user_and_list_it_on_other(void)
 {
     char name[24];
@@ -650,6 +667,7 @@ int main(void)
     tcase_add_loop_test(quick, a_worker_that_is_the_last_to_stop_has_no_lease, 0, STOP_POLLS);
     tcase_add_loop_test(quick, a_node_that_is_cut_off_delays_changes_once, 0, 2);
     tcase_add_test(quick, a_close_before_a_reconnect_is_no_sign_that_a_node_has_ended);
+    tcase_add_loop_test(quick, the_end_of_an_earlier_process_does_not_end_a_lease, 0, 10);
     add_sweep(quick, rest, a_short_cut_by_resets_does_not_pass_for_the_end_of_a_process, 5, 5);
     tcase_add_loop_test(quick, a_close_by_a_bridge_does_not_end_a_lease, 0, 3);
     tcase_add_loop_test(quick, a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_is_well,
