@@ -445,7 +445,8 @@ def test_a_message_that_waits_for_the_window_keeps_its_place_and_does_not_fail(n
         c.window = 1
         c.flow(links[1], 0, 1)
         c.receive()
-        # The other link has used up the window. The first message fails with c, and the others with the holder.
+        # The other link has used up the window. The first message fails with c, and the others with the
+        # holder.
         for client in holder, c:
             client.send("close")
             client.expect("close")
