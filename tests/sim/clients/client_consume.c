@@ -30,6 +30,7 @@ void client_subscribe(struct client *c)
     }
     client_log(c, "subscribes to %s with a prefetch of %u", c->style.sink->name, c->style.prefetch);
     c->has_consumed = true;
+    c->reading.follows_held = c->held_count > 0;
     c->has_kept_held |= c->held_count > 0;
     move(c, CONSUMER_STARTING);
     c->style.protocol->subscribe(c);

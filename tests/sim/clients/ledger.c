@@ -205,6 +205,9 @@ static void check_after_retained(struct ledger *l, const struct message *m, cons
                                  const struct reading *reading)
 {
     const struct message *retained = reading->retained[m->publisher];
+    if (retained && reading->follows_held && retained->sent_ns < reading->started_ns) {
+        return;  // The earlier subscription may have brought it, and it has waited for room in the window.
+    }
     if (sink->kind == SINK_TEMPORARY && retained && retained->epoch == m->epoch && !retained->is_will &&
         !m->is_will && m->id <= retained->id && m->sends == 1 && retained->sends == 1 &&
         run_is_steady_since(l->run, m->sent_ns)) {

@@ -71,6 +71,7 @@ struct reading {
     const struct message *last[CLIENTS_MAX];  // The latest first delivery from each publisher.
     const struct message *retained[CLIENTS_MAX];  // The latest retained one from each.
     uint64_t next_offset;                         // In a stream.
+    bool follows_held;  // Its client still held deliveries of an earlier subscription when it began.
 };
 
 struct delivery {
