@@ -13,7 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { SUBMIT_TIMEOUT_MS = 10000, OP_STRINGS = 8 };
+enum { SUBMIT_TIMEOUT_MS = 10000, OP_STRINGS = 10 };
 
 struct op_full {
     struct op op;  // First.
@@ -308,4 +308,21 @@ bool op_allowed_to_look(struct op *op, const char *kind, struct span name)
                       (broker_allowed(op->broker, op_caller(op), v, ACCESS_WRITE, access_subject_of(kind), name) ||
                        broker_allowed(op->broker, op_caller(op), v, ACCESS_READ, access_subject_of(kind), name));
     return is_allowed || op_allowed(op, ACCESS_CONFIGURE, kind, name);
+}
+
+void op_copy_guard(struct op *op, const struct meta_path *path, uint64_t version)
+{
+    for (; path && op->guard_depth < path->depth; op->guard_depth++) {
+        assert(op->guard_depth < sizeof(op->guard) / sizeof(op->guard[0]));
+        op->guard[op->guard_depth] = op_copy(op, path->names[op->guard_depth]);
+    }
+    op->guard_version = version;
+}
+
+void op_require_guard(const struct op *op, struct meta_command *c)
+{
+    if (op->guard_depth > 0) {
+        const struct meta_path guard = {op->guard_depth, {op->guard[0], op->guard[1], op->guard[2], op->guard[3]}};
+        meta_require(c, &guard, op->guard_version != 0 ? META_IF_VERSION : META_IF_ABSENT, op->guard_version);
+    }
 }

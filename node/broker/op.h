@@ -31,7 +31,7 @@ struct op {
     bool has_previous, is_check;
     bool is_server_named, wants_counts, if_unused, if_empty, is_operator;  // As in queues.h.
     uint64_t connection;
-    struct span guard_exchange, guard[3];  // As in struct broker_queue_delete.
+    struct span guard_exchange, guard[4];  // As in struct broker_queue_delete.
     uint32_t guard_depth;
     uint64_t guard_version;
     uint64_t group;     // Of the queue that is being counted.
@@ -88,6 +88,10 @@ MUST_USE bool op_allowed(struct op *op, enum broker_access access, const char *k
 // queue_access.c
 // If the queue, which may be NULL, is exclusive to another connection: answers 405 and returns true.
 bool op_is_locked_out(struct op *op, const struct queue *q);
+
+// The guard of struct broker_queue_delete. `path` may be NULL.
+void op_copy_guard(struct op *op, const struct meta_path *path, uint64_t version);
+void op_require_guard(const struct op *op, struct meta_command *c);  // As the command's first operation.
 
 // limits.c
 // Whether the limits of the vhost and the cluster allow another queue, or exchange. If not, they have answered or

@@ -25,8 +25,7 @@ static void begin_command(const struct op *op, struct meta_command *c)
 {
     meta_command_init(c);
     if (op->guard_depth > 0) {
-        const struct meta_path guard = {op->guard_depth, {op->guard[0], op->guard[1], op->guard[2]}};
-        meta_require(c, &guard, op->guard_version != 0 ? META_IF_VERSION : META_IF_ABSENT, op->guard_version);
+        op_require_guard(op, c);
     } else if (op->guard_exchange.len > 0) {
         const struct meta_path guard = path_exchange(span_str(op->vhost), op->guard_exchange);
         meta_require(c, &guard, META_IF_PRESENT, 0);
@@ -277,11 +276,7 @@ void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker
     op->wants_counts = d->wants_counts;
     op->is_operator = d->is_operator;
     op->connection = d->connection;
-    for (; d->guard && op->guard_depth < d->guard->depth; op->guard_depth++) {
-        assert(op->guard_depth < sizeof(op->guard) / sizeof(op->guard[0]));
-        op->guard[op->guard_depth] = op_copy(op, d->guard->names[op->guard_depth]);
-    }
-    op->guard_version = d->guard_version;
+    op_copy_guard(op, d->guard, d->guard_version);
     if (d->guard_exchange.len > 0) {
         op->guard_exchange = op_copy(op, d->guard_exchange);
     }

@@ -70,7 +70,7 @@ struct broker_queue_delete {
     bool is_operator;   // Also delete a queue that a connection owns.
     uint64_t connection;
     // Unless NULL, the deletion fails with RC_STALE if this record of the metadata store does not have
-    // `guard_version` at that moment. 0 stands for its absence. The path is copied, and has at most three
+    // `guard_version` at that moment. 0 stands for its absence. The path is copied, and has at most four
     // names.
     const struct meta_path *guard;
     uint64_t guard_version;

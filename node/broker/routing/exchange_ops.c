@@ -332,7 +332,9 @@ void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct bro
 
 static void bind_committed(struct op *op, const struct meta_result *r)
 {
-    if (op->is_unbind && (r->rc == RC_OK || r->rc == RC_NOT_FOUND)) {
+    if (op->guard_depth > 0 && (r->rc == RC_CONFLICT || r->rc == RC_EXISTS)) {
+        op_refuse(op, RC_STALE, REPLY_PRECONDITION_FAILED, "the binding is kept, because a client may have begun to use it");
+    } else if (op->is_unbind && (r->rc == RC_OK || r->rc == RC_NOT_FOUND)) {
         char leaf[LEAF_BYTES + 1];
         binding_leaf(op->key, op->arguments, leaf);
         op_ok_deleted(op, path_binding(span_str(op->vhost), op->source, op->to_queue, op->destination, span_str(leaf)));
@@ -360,6 +362,7 @@ static void bind_submit(struct op *op)
     struct meta_command c;
     meta_command_init(&c);
     if (op->is_unbind) {
+        op_require_guard(op, &c);
         meta_delete(&c, &path, META_IF_ANY, 0);
     } else {
         Warren__BindingRecord r = WARREN__BINDING_RECORD__INIT;
@@ -506,6 +509,8 @@ void broker_bind(struct broker *b, struct broker_vhost *v, struct broker_caller 
         op->replaced_queue = op_copy(op, d->replaced->destination);
         op->replaced_leaf = op_copy(op, span_str(leaf));
     }
+    assert(d->is_unbind || !d->guard);
+    op_copy_guard(op, d->guard, d->guard_version);
     op->connection = d->connection;
     op->again = bind_again;
     op->check_again = bind_if_allowed;

@@ -3,6 +3,7 @@
 // them. A session's record says what it has subscribed to. The arguments are read only if there is no record.
 #include "node/base/feature.h"
 #include "node/base/steps.h"
+#include "node/broker/placement/replicas.h"
 #include "node/protocol/mqtt/client.h"
 
 #define OPTIONS_ARGUMENT "x-mqtt-subscription-opts"
@@ -281,11 +282,29 @@ bool mqtt_has_stale_binding(struct mqtt_client *c)
     return find_stale(c, &binding);
 }
 
-// The broker does this in its own name, because the key may be one that the user is not allowed.
+// Names the record that changes when another connection takes the client id over. Returns false if one has.
+static bool find_guard(struct mqtt_client *c, struct span queue, struct meta_path *path, uint64_t *version)
+{
+    if (!c->is_lasting) {
+        *path = (struct meta_path){4, {span_str("vhosts"), c->session.vhost_name, span_str("queues"), queue}};
+        *version = broker_queue_version(broker_queue_find(session_vhost(&c->session), queue));
+        return true;
+    }
+    struct mqtt_session_record record;
+    const struct mqtt_record *own = mqtt_session_own_record(c, &record);
+    *path = mqtt_store_path(MQTT_SESSIONS, &c->key);
+    *version = own ? own->version : 0;
+    return own != NULL;
+}
+
+// The broker does this in its own name, because the key may be one that the user is not allowed. Without the
+// guard, a request that is delayed between nodes could remove the binding of the client's next connection.
 bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step)
 {
     struct broker_binding binding;
-    if (!find_stale(c, &binding)) {
+    struct meta_path guard;
+    uint64_t version;
+    if (!find_stale(c, &binding) || !find_guard(c, binding.destination, &guard, &version)) {
         return false;
     }
     mqtt_wait(c, step);
@@ -294,7 +313,9 @@ bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step)
                                              .destination = binding.destination,
                                              .key = binding.key,
                                              .arguments = binding.arguments,
-                                             .to_queue = true},
+                                             .to_queue = true,
+                                             .guard = &guard,
+                                             .guard_version = version},
                         mqtt_topology_done);
     return true;
 }

@@ -112,7 +112,8 @@ static void unbind_next(struct mqtt_client *c);
 // A binding that stays only brings messages that are dropped, so a failure here does not fail the request.
 static void after_unbinding(struct mqtt_client *c)
 {
-    if (mqtt_steps_result(&c->steps) == RC_OK) {
+    const enum rc rc = mqtt_steps_result(&c->steps);
+    if (rc == RC_OK || rc == RC_STALE) {  // The latter means that a write of the session came between.
         unbind_next(c);
     } else {
         answer_success(c);

@@ -5,7 +5,8 @@
 
 static void after_binding(struct mqtt_client *c)
 {
-    if (mqtt_steps_result(&c->steps) != RC_OK) {
+    const enum rc rc = mqtt_steps_result(&c->steps);
+    if (rc != RC_OK && rc != RC_STALE) {  // An unbind that met a write of the session is repeated.
         mqtt_close(c, MQTT_UNAVAILABLE, "a subscription cannot be bound again");
     } else if (mqtt_filter_is_shared(c->request->terms.filter) || !mqtt_unbind_stale(c, after_binding)) {
         mqtt_subscriptions_resume(c);

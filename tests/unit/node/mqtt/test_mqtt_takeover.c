@@ -466,6 +466,33 @@ START_TEST(the_deletion_of_a_large_vhost_is_not_reported_as_a_take_over)
 }
 END_TEST
 
+enum { CUT_MOMENTS = 6 };
+
+// The cut holds back the removal of the binding until the client has subscribed again on another node.
+START_TEST(an_unanswered_unsubscribe_does_not_end_a_later_subscription)
+{
+    const uint32_t leader = world_metadata_leader(fixture.world), far = leader % 3 + 1;
+    struct login login = {.node = leader, .id = "device", .is_lasting = _i >= CUT_MOMENTS};
+    if (login.is_lasting) {
+        mqtt_open_subscriber(login, "other", 1);  // Its queue is then on a node that stays.
+    }
+    login.node = far;
+    struct peer *earlier = mqtt_open_subscriber(login, "topic", 1);
+    const struct world_link slow = {.bits_per_s = 1000000000, .delay_ns = 20 * SIM_MS, .queue_ns = SIM_MS};
+    world_set_link(fixture.world, far, 0, slow);
+    mqtt_add_unsubscribe(earlier, "topic");
+    mqtt_send(earlier);
+    wait_ms(20 * (uint64_t)(_i % CUT_MOMENTS));
+    inject(WORLD_CUT_OFF, far, 5000);
+    login.node = leader;
+    struct peer *later = mqtt_open_subscriber(login, "topic", 1);
+    wait_ms(12000);
+    mqtt_publish(mqtt_open((struct login){.node = leader}), "topic", "news", false);
+    wait_ms(1000);
+    ck_assert_str_eq(mqtt_payloads(later), "news ");
+}
+END_TEST
+
 int main(void)
 {
     Suite *suite = suite_create("mqtt_takeover");
@@ -495,5 +522,7 @@ int main(void)
     add_sweep(quick, rest, the_deletion_of_a_large_vhost_is_not_reported_as_a_take_over, 8, 7);
     tcase_add_loop_test(
         quick, a_qos_2_publisher_that_is_cut_off_from_a_queue_is_answered_and_its_message_arrives_once, 0, 2);
+    tcase_add_loop_test(quick, an_unanswered_unsubscribe_does_not_end_a_later_subscription, 0,
+                        2 * CUT_MOMENTS);
     return run_parts(suite);
 }
