@@ -385,7 +385,7 @@ void path_describe(const struct peer *p, struct peer_info *out)
         out->has_stopped =
             p->liveness.verdict == NODE_DEAD && r->closed_at != 0 && r->closed_at + STEADY_NS >= r->alive_at;
     }
-    // Once the dials fail in another way, a new process may be running unseen.
+    // Without a recent refusal, a new process may be running unseen.
     const bool still_refuses = now < r->refused_at + STEADY_NS;
     out->is_end_proven =
         out->has_stopped && p->liveness.verdict == NODE_DEAD && r->has_closed_directly && still_refuses;
