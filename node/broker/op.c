@@ -13,7 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { SUBMIT_TIMEOUT_MS = 10000, OP_STRINGS = 10 };
+enum { SUBMIT_TIMEOUT_MS = 10000, OP_STRINGS = 12 };
 
 struct op_full {
     struct op op;  // First.
@@ -321,8 +321,15 @@ void op_copy_guard(struct op *op, const struct meta_path *path, uint64_t version
 
 void op_require_guard(const struct op *op, struct meta_command *c)
 {
+    assert(c->ops_count == 0);
     if (op->guard_depth > 0) {
         const struct meta_path guard = {op->guard_depth, {op->guard[0], op->guard[1], op->guard[2], op->guard[3]}};
         meta_require(c, &guard, op->guard_version != 0 ? META_IF_VERSION : META_IF_ABSENT, op->guard_version);
     }
+}
+
+bool op_guard_has_failed(const struct op *op, const struct meta_result *r)
+{
+    const bool is_condition = r->rc == RC_CONFLICT || r->rc == RC_EXISTS || r->rc == RC_NOT_FOUND;
+    return op->guard_depth > 0 && is_condition && r->failed_op == 0;
 }

@@ -92,6 +92,7 @@ bool op_is_locked_out(struct op *op, const struct queue *q);
 // The guard of struct broker_queue_delete. `path` may be NULL.
 void op_copy_guard(struct op *op, const struct meta_path *path, uint64_t version);
 void op_require_guard(const struct op *op, struct meta_command *c);  // As the command's first operation.
+bool op_guard_has_failed(const struct op *op, const struct meta_result *r);
 
 // limits.c
 // Whether the limits of the vhost and the cluster allow another queue, or exchange. If not, they have answered or

@@ -64,8 +64,7 @@ void op_submit_queue_delete(struct op *op, const struct queue *q)
 
 static void deleted(struct op *op, const struct meta_result *r)
 {
-    if (op->guard_depth > 0 && r->failed_op == 0 &&
-        (r->rc == RC_CONFLICT || r->rc == RC_EXISTS || r->rc == RC_NOT_FOUND)) {
+    if (op_guard_has_failed(op, r)) {
         op_refuse(op, RC_STALE, REPLY_PRECONDITION_FAILED,
                   "queue '%.*s' in vhost '%s' is kept, because a client may have begun to use it",
                   SPAN_ARGS(op->name), op->vhost);

@@ -332,7 +332,7 @@ void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct bro
 
 static void bind_committed(struct op *op, const struct meta_result *r)
 {
-    if (op->guard_depth > 0 && (r->rc == RC_CONFLICT || r->rc == RC_EXISTS)) {
+    if (op_guard_has_failed(op, r)) {
         op_refuse(op, RC_STALE, REPLY_PRECONDITION_FAILED, "the binding is kept, because a client may have begun to use it");
     } else if (op->is_unbind && (r->rc == RC_OK || r->rc == RC_NOT_FOUND)) {
         char leaf[LEAF_BYTES + 1];
@@ -341,7 +341,7 @@ static void bind_committed(struct op *op, const struct meta_result *r)
     } else if (r->rc == RC_OK || r->rc == RC_EXISTS) {
         op_ok(op);
     } else if (r->rc == RC_NOT_FOUND) {
-        bool is_source = r->failed_op == 0;
+        bool is_source = r->failed_op == (op->guard_depth > 0 ? 1 : 0);
         op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "no %s '%.*s' in vhost '%s'",
                   is_source || !op->to_queue ? "exchange" : "queue",
                   SPAN_ARGS(is_source ? op->source : op->destination), op->vhost);
@@ -361,8 +361,8 @@ static void bind_submit(struct op *op)
     struct meta_path path = path_binding(vhost, op->source, op->to_queue, op->destination, span_str(leaf));
     struct meta_command c;
     meta_command_init(&c);
+    op_require_guard(op, &c);
     if (op->is_unbind) {
-        op_require_guard(op, &c);
         meta_delete(&c, &path, META_IF_ANY, 0);
     } else {
         Warren__BindingRecord r = WARREN__BINDING_RECORD__INIT;
@@ -509,7 +509,6 @@ void broker_bind(struct broker *b, struct broker_vhost *v, struct broker_caller 
         op->replaced_queue = op_copy(op, d->replaced->destination);
         op->replaced_leaf = op_copy(op, span_str(leaf));
     }
-    assert(d->is_unbind || !d->guard);
     op_copy_guard(op, d->guard, d->guard_version);
     op->connection = d->connection;
     op->again = bind_again;

@@ -96,7 +96,7 @@ struct broker_bind {
     // Unless NULL, this binding of the same source to a queue goes in the same step as a new one is made. No
     // permission is checked for it.
     const struct broker_binding *replaced;
-    // For an unbind, as in struct broker_queue_delete.
+    // As in struct broker_queue_delete.
     const struct meta_path *guard;
     uint64_t guard_version;
     uint64_t connection;  // Who asks (queues.h): only its owner may bind or unbind an exclusive queue.

@@ -137,8 +137,32 @@ static bool read_arguments(struct span arguments, struct mqtt_terms *t)
 
 // ---- binding ----
 
+// A binding that is to go, on the condition that a record keeps its version. Without that guard, a request
+// that is delayed between nodes could remove the binding of the client's next connection.
+struct removal {
+    struct broker_binding binding;
+    struct meta_path guard;
+    uint64_t guard_version;
+};
+
+// Names the record that changes when another connection takes the client id over. Returns false if one has.
+static bool find_guard(struct mqtt_client *c, struct removal *r)
+{
+    if (!c->is_lasting) {
+        const struct span queue = r->binding.destination;
+        r->guard = mqtt_store_queue_path(c->session.vhost_name, queue);
+        r->guard_version = broker_queue_version(broker_queue_find(session_vhost(&c->session), queue));
+        return true;
+    }
+    struct mqtt_session_record record;
+    const struct mqtt_record *own = mqtt_session_own_record(c, &record);
+    r->guard = mqtt_store_path(MQTT_SESSIONS, &c->key);
+    r->guard_version = own ? own->version : 0;
+    return own != NULL;
+}
+
 // The members of a shared subscription have options of their own, so its binding has none.
-static void bind_instead_of(struct mqtt_client *c, const struct broker_binding *replaced, mqtt_step_fn *step)
+static void bind_instead_of(struct mqtt_client *c, const struct removal *replaced, mqtt_step_fn *step)
 {
     const struct mqtt_terms *t = &c->request->terms;
     const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
@@ -148,16 +172,19 @@ static void bind_instead_of(struct mqtt_client *c, const struct broker_binding *
     if (c->version == MQTT_5 && !mqtt_filter_is_shared(t->filter)) {
         put_arguments(&arguments, t, key);
     }
+    struct broker_bind bind = {.source = span_str(c->service->settings.exchange),
+                               .destination = span_str(name.text),
+                               .key = key,
+                               .arguments = buf_span(&arguments),
+                               .to_queue = true};
+    if (replaced) {
+        bind.replaced = &replaced->binding;
+        bind.guard = &replaced->guard;
+        bind.guard_version = replaced->guard_version;
+    }
     mqtt_wait(c, step);
     c->request->call.redeclares_by_itself = true;
-    topology_bind(&c->request->call, &c->session,
-                  (struct broker_bind){.source = span_str(c->service->settings.exchange),
-                                       .destination = span_str(name.text),
-                                       .key = key,
-                                       .arguments = buf_span(&arguments),
-                                       .to_queue = true,
-                                       .replaced = replaced},
-                  mqtt_topology_done);
+    topology_bind(&c->request->call, &c->session, bind, mqtt_topology_done);
     buf_deinit(&arguments);
 }
 
@@ -270,10 +297,15 @@ static bool find_stale(struct mqtt_client *c, struct broker_binding *out)
     return search.is_found;
 }
 
-void mqtt_move_binding(struct mqtt_client *c, mqtt_step_fn *step)
+bool mqtt_move_binding(struct mqtt_client *c, mqtt_step_fn *step)
 {
-    struct broker_binding stale;
-    bind_instead_of(c, find_stale(c, &stale) ? &stale : NULL, step);
+    struct removal stale;
+    const bool has_stale = find_stale(c, &stale.binding);
+    if (has_stale && !find_guard(c, &stale)) {
+        return false;
+    }
+    bind_instead_of(c, has_stale ? &stale : NULL, step);
+    return true;
 }
 
 bool mqtt_has_stale_binding(struct mqtt_client *c)
@@ -282,40 +314,22 @@ bool mqtt_has_stale_binding(struct mqtt_client *c)
     return find_stale(c, &binding);
 }
 
-// Names the record that changes when another connection takes the client id over. Returns false if one has.
-static bool find_guard(struct mqtt_client *c, struct span queue, struct meta_path *path, uint64_t *version)
-{
-    if (!c->is_lasting) {
-        *path = (struct meta_path){4, {span_str("vhosts"), c->session.vhost_name, span_str("queues"), queue}};
-        *version = broker_queue_version(broker_queue_find(session_vhost(&c->session), queue));
-        return true;
-    }
-    struct mqtt_session_record record;
-    const struct mqtt_record *own = mqtt_session_own_record(c, &record);
-    *path = mqtt_store_path(MQTT_SESSIONS, &c->key);
-    *version = own ? own->version : 0;
-    return own != NULL;
-}
-
-// The broker does this in its own name, because the key may be one that the user is not allowed. Without the
-// guard, a request that is delayed between nodes could remove the binding of the client's next connection.
+// The broker does this in its own name, because the key may be one that the user is not allowed.
 bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step)
 {
-    struct broker_binding binding;
-    struct meta_path guard;
-    uint64_t version;
-    if (!find_stale(c, &binding) || !find_guard(c, binding.destination, &guard, &version)) {
+    struct removal stale;
+    if (!find_stale(c, &stale.binding) || !find_guard(c, &stale)) {
         return false;
     }
     mqtt_wait(c, step);
     topology_unbind_own(&c->request->call, &c->session,
-                        (struct broker_bind){.source = binding.source,
-                                             .destination = binding.destination,
-                                             .key = binding.key,
-                                             .arguments = binding.arguments,
+                        (struct broker_bind){.source = stale.binding.source,
+                                             .destination = stale.binding.destination,
+                                             .key = stale.binding.key,
+                                             .arguments = stale.binding.arguments,
                                              .to_queue = true,
-                                             .guard = &guard,
-                                             .guard_version = version},
+                                             .guard = &stale.guard,
+                                             .guard_version = stale.guard_version},
                         mqtt_topology_done);
     return true;
 }

@@ -248,20 +248,33 @@ static void after_binding(struct mqtt_client *c)
     }
 }
 
+static void give_up_moving(struct mqtt_client *c)
+{
+    struct mqtt_subscription *sub = mqtt_subscription_find(c, c->request->terms.filter);
+    sub->terms = c->request->former;
+    sub->terms.flags |= MQTT_HAS_MOVED;  // The command may take effect all the same.
+    answer_failure(c);
+}
+
+static void move_binding(struct mqtt_client *c);
+
 static void after_moving(struct mqtt_client *c)
 {
-    const struct mqtt_request *r = c->request;
-    if (mqtt_steps_result(&c->steps) != RC_OK) {
-        struct mqtt_subscription *sub = mqtt_subscription_find(c, r->terms.filter);
-        sub->terms = r->former;
-        sub->terms.flags |= MQTT_HAS_MOVED;  // The command may take effect all the same.
+    const enum rc rc = mqtt_steps_result(&c->steps);
+    if (rc == RC_OK) {
+        use_binding(c);
+    } else if (rc == RC_STALE) {  // A write of the session came between.
+        move_binding(c);
+    } else {
+        give_up_moving(c);
     }
-    after_binding(c);
 }
 
 static void move_binding(struct mqtt_client *c)
 {
-    mqtt_move_binding(c, after_moving);
+    if (!mqtt_move_binding(c, after_moving)) {
+        give_up_moving(c);
+    }
 }
 
 static void add_binding(struct mqtt_client *c)

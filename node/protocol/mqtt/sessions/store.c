@@ -277,13 +277,18 @@ void mqtt_store_put(struct meta_command *command, enum mqtt_record_kind kind, co
     keep_while_vhost(command, mqtt_record_vhost(payload));
 }
 
+struct meta_path mqtt_store_queue_path(struct span vhost, struct span queue)
+{
+    return (struct meta_path){4, {span_str("vhosts"), vhost, span_str("queues"), queue}};
+}
+
 void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filter, meta_done_fn *done,
                      void *ctx)
 {
     const struct mqtt_key key = mqtt_key_for(vhost, filter);
     const struct mqtt_name name = mqtt_shared_queue_name(filter);
     const struct meta_path path = mqtt_store_path(MQTT_JOINS, &key);
-    const struct meta_path queue = {4, {span_str("vhosts"), vhost, span_str("queues"), span_str(name.text)}};
+    const struct meta_path queue = mqtt_store_queue_path(vhost, span_str(name.text));
     struct buf payload = {0};
     mqtt_joins_put(&payload, vhost);
     struct meta_command command;

@@ -60,6 +60,7 @@ void mqtt_store_open(const struct mqtt_service *s, struct span vhost, enum mqtt_
 struct mqtt_usage mqtt_store_usage(const struct mqtt_service *s, struct span vhost,
                                    enum mqtt_record_kind kind);
 struct meta_path mqtt_store_path(enum mqtt_record_kind kind, const struct mqtt_key *key);
+struct meta_path mqtt_store_queue_path(struct span vhost, struct span queue);
 // Adds a write of a record, which lives as long as its vhost, to a command.
 void mqtt_store_put(struct meta_command *command, enum mqtt_record_kind kind, const struct mqtt_key *key,
                     struct span payload);

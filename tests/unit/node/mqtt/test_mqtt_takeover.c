@@ -468,6 +468,16 @@ END_TEST
 
 enum { CUT_MOMENTS = 6 };
 
+// The variant chooses which exchange between the nodes the cut interrupts.
+static void send_and_cut_off(struct peer *p, uint32_t node, int variant)
+{
+    const struct world_link slow = {.bits_per_s = 1000000000, .delay_ns = 20 * SIM_MS, .queue_ns = SIM_MS};
+    world_set_link(fixture.world, node, 0, slow);
+    mqtt_send(p);
+    wait_ms(20 * (uint64_t)(variant % CUT_MOMENTS));
+    inject(WORLD_CUT_OFF, node, 5000);
+}
+
 // The cut holds back the removal of the binding until the client has subscribed again on another node.
 START_TEST(an_unanswered_unsubscribe_does_not_end_a_later_subscription)
 {
@@ -478,18 +488,49 @@ START_TEST(an_unanswered_unsubscribe_does_not_end_a_later_subscription)
     }
     login.node = far;
     struct peer *earlier = mqtt_open_subscriber(login, "topic", 1);
-    const struct world_link slow = {.bits_per_s = 1000000000, .delay_ns = 20 * SIM_MS, .queue_ns = SIM_MS};
-    world_set_link(fixture.world, far, 0, slow);
     mqtt_add_unsubscribe(earlier, "topic");
-    mqtt_send(earlier);
-    wait_ms(20 * (uint64_t)(_i % CUT_MOMENTS));
-    inject(WORLD_CUT_OFF, far, 5000);
+    send_and_cut_off(earlier, far, _i);
     login.node = leader;
     struct peer *later = mqtt_open_subscriber(login, "topic", 1);
     wait_ms(12000);
     mqtt_publish(mqtt_open((struct login){.node = leader}), "topic", "news", false);
     wait_ms(1000);
     ck_assert_str_eq(mqtt_payloads(later), "news ");
+}
+END_TEST
+
+// The session has both of its queues, so that a binding can move between them.
+static struct peer *open_with_both_queues(struct login login)
+{
+    struct peer *p = mqtt_open_subscriber(login, "topic", 1);
+    mqtt_add_subscribe(p, "other", 1);
+    ck_assert_uint_eq(mqtt_expect(p, MQTT_SUBACK), 1);
+    mqtt_add_subscribe(p, "other", 0);
+    ck_assert_uint_eq(mqtt_expect(p, MQTT_SUBACK), 0);
+    return p;
+}
+
+START_TEST(an_unanswered_change_of_qos_does_not_change_a_later_subscription)
+{
+    const uint32_t leader = world_metadata_leader(fixture.world), far = leader % 3 + 1;
+    struct login login = {.node = leader, .id = "device", .is_lasting = _i >= CUT_MOMENTS};
+    if (login.is_lasting) {
+        open_with_both_queues(login);  // They are then on a node that stays.
+    }
+    login.node = far;
+    struct peer *earlier = open_with_both_queues(login);
+    mqtt_add_subscribe(earlier, "topic", 0);
+    send_and_cut_off(earlier, far, _i);
+    login.node = leader;
+    struct peer *later = open_with_both_queues(login);
+    wait_ms(12000);
+    mqtt_publish(mqtt_open((struct login){.node = leader}), "topic", "news", false);
+    wait_ms(1000);
+    ck_assert_str_eq(mqtt_payloads(later), "news ");
+    size_t pos = 0;
+    for (struct packet p = mqtt_next(later, &pos); p.type != 0; p = mqtt_next(later, &pos)) {
+        ck_assert(p.type != MQTT_PUBLISH || p.publish.qos == 1);
+    }
 }
 END_TEST
 
@@ -523,6 +564,8 @@ int main(void)
     tcase_add_loop_test(
         quick, a_qos_2_publisher_that_is_cut_off_from_a_queue_is_answered_and_its_message_arrives_once, 0, 2);
     tcase_add_loop_test(quick, an_unanswered_unsubscribe_does_not_end_a_later_subscription, 0,
+                        2 * CUT_MOMENTS);
+    tcase_add_loop_test(quick, an_unanswered_change_of_qos_does_not_change_a_later_subscription, 0,
                         2 * CUT_MOMENTS);
     return run_parts(suite);
 }
