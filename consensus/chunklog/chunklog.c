@@ -8,6 +8,7 @@
 #include "node/base/host_trouble.h"
 #include "node/base/log.h"
 #include "node/base/log_names.h"
+#include "node/base/slab.h"
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -17,7 +18,7 @@
 struct chunklog *chunklog_open(struct chunk_store *store, const struct chunklog_options *options,
                                const struct chunklog_callbacks *callbacks, void *ctx)
 {
-    struct chunklog *log = mem_zalloc(sizeof(*log));
+    struct chunklog *log = slab_zalloc(sizeof(*log));
     log->store = store;
     log->options = *options;
     log->callbacks = callbacks;
@@ -263,7 +264,7 @@ void chunklog_free(struct chunklog *log)
     list_remove(&log->in_unrecorded);
     free(log->segments);
     free(log->refill);
-    free(log);
+    slab_free(log, sizeof(*log));
 }
 
 void chunklog_wake(struct chunklog *log)

@@ -3,6 +3,7 @@
 // §5.4.2 of the Raft paper), with terms called epochs and granted from outside.
 #include "consensus/follow/follow_state.h"
 #include "node/base/mem.h"
+#include "node/base/slab.h"
 #include <stdlib.h>
 
 // ---- the log's epochs ----
@@ -65,7 +66,7 @@ static void set_config(struct replica *r, const struct config *c)
 
 static struct replica *create(const struct replica_start *start)
 {
-    struct replica *r = mem_zalloc(sizeof(*r));
+    struct replica *r = slab_zalloc(sizeof(*r));
     r->group = start->group;
     r->id = start->replica_id;
     r->epoch = start->hard_state.term;
@@ -87,7 +88,7 @@ static void destroy(struct replica *r)
     free(r->config);
     free(r->runs);
     free(r->peers);
-    free(r);
+    slab_free(r, sizeof(*r));
 }
 
 static void stop_leading(struct replica *r, struct consensus_out *out)

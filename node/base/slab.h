@@ -8,7 +8,7 @@
 #pragma once
 #include <stddef.h>
 
-enum { SLAB_BYTES_MAX = 512 };  // Larger ones come from malloc.
+enum { SLAB_BYTES_MAX = 1024 };  // Larger ones come from malloc.
 
 void *slab_zalloc(size_t bytes);            // Zeroed. Never NULL (mem.h).
 void slab_free(void *ptr, size_t bytes);    // `bytes` as asked for. NULL is ignored.

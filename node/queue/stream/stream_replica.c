@@ -9,6 +9,7 @@
 #include "node/base/history.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
+#include "node/base/slab.h"
 #include "node/queue/queue_engine.h"
 #include <inttypes.h>
 #include <stdlib.h>
@@ -463,7 +464,7 @@ void replica_create(struct stream *st, uint64_t id, bool is_new)
     assert(id != 0);
     static const struct chunklog_callbacks callbacks = {
         .opened = on_opened, .advanced = on_advanced, .repaired = on_repaired};
-    struct stream_replica *r = st->replica = mem_zalloc(sizeof(*r));
+    struct stream_replica *r = st->replica = slab_zalloc(sizeof(*r));
     r->stream = st;
     r->service = st->service;
     r->id = id;
@@ -491,7 +492,7 @@ void replica_destroy(struct stream_replica *r)
     list_remove(&r->in_scrub);
     stream_timer_cancel(r->service, &r->timer);
     r->stream->replica = NULL;
-    free(r);
+    slab_free(r, sizeof(*r));
 }
 
 void replica_delete(struct stream_replica *r)

@@ -4,6 +4,7 @@
 // Everything that arrives is only noted. A turn applies changed records first, so a replica obeys a fence
 // before it sees another packet. It then runs clients, packets and replicas a few times over, which lets a
 // request and its answer pass within one turn when both ends are on this worker.
+#include "node/base/slab.h"
 #include "node/queue/stream/stream_replica.h"
 #include <stdlib.h>
 
@@ -34,6 +35,11 @@ struct stream_service *stream_service_create(const struct stream_service_config 
     return s;
 }
 
+static void stream_free(struct stream *st)
+{
+    slab_free(st, sizeof(*st) + st->vhost_len + st->name_len);
+}
+
 void stream_service_destroy(struct stream_service *s)
 {
     uint32_t pos = 0;
@@ -45,7 +51,7 @@ void stream_service_destroy(struct stream_service *s)
         if (st->replica != NULL) {
             replica_destroy(st->replica);
         }
-        free(st);
+        stream_free(st);
     }
     packet_free_all(&s->inbox);
     carrier_deinit(&s->carrier);
@@ -103,7 +109,7 @@ void stream_service_record(struct stream_service *s, const struct stream_record 
     const bool is_first = st == NULL;
     if (is_first) {
         assert(record->vhost.len <= UINT8_MAX && record->name.len <= UINT8_MAX);
-        st = mem_zalloc(sizeof(*st) + record->vhost.len + record->name.len);
+        st = slab_zalloc(sizeof(*st) + record->vhost.len + record->name.len);
         st->id = record->stream;
         st->service = s;
         st->vhost_len = (uint8_t)record->vhost.len;
@@ -183,7 +189,7 @@ static void apply_change(struct stream_service *s, struct stream *st)
         w->changed(w->ctx, st->id, st->is_deleted);
     }
     if (st->is_deleted) {
-        free(st);
+        stream_free(st);
     }
 }
 

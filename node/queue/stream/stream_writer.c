@@ -7,6 +7,7 @@
 #include "node/base/cluster_time.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
+#include "node/base/slab.h"
 #include "node/queue/stream/stream_batch.h"
 #include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_passive.h"
@@ -473,7 +474,7 @@ static struct stream_writer *use_writer(struct stream_replica *r)
 {
     assert(r->feeds != NULL);
     if (r->writer == NULL) {
-        r->writer = mem_zalloc(sizeof(*r->writer));
+        r->writer = slab_zalloc(sizeof(*r->writer));
         tracking_init(&r->writer->tracking);
         list_init(&r->writer->deferred);
         list_init(&r->writer->confirms);
@@ -677,6 +678,6 @@ void writer_destroy(struct stream_replica *r)
     }
     tracking_deinit(&w->tracking);
     chunk_buf_release(w->open);
-    free(w);
+    slab_free(w, sizeof(*w));
     r->writer = NULL;
 }
