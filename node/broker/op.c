@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+// The most strings are those of a bind that replaces another binding and has a guard.
 enum { SUBMIT_TIMEOUT_MS = 10000, OP_STRINGS = 12 };
 
 struct op_full {

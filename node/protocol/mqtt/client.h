@@ -225,7 +225,7 @@ const struct broker_queue *mqtt_session_queue(struct broker_vhost *v, struct spa
 // These work on the request's terms, and then run the step. The vhost must exist.
 void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step);
-// A stale one goes in the same step. Returns false if another connection has taken the session over.
+// A stale binding is removed in the same command. Returns false if the session has been taken over.
 MUST_USE bool mqtt_move_binding(struct mqtt_client *c, mqtt_step_fn *step);
 // Whether the subscription's queue is gone, or is bound with another form of the key than `t` asks for.
 bool mqtt_needs_binding(struct mqtt_client *c, const struct mqtt_terms *t);
