@@ -14,7 +14,10 @@ TURN_MAX_MS = 50
 
 
 def now_ms():
-    return int(time.time() * 1000) + 1
+    """Waits for the next millisecond, so that it divides the earlier turns from all later ones."""
+    next_ms = int(time.time() * 1000) + 1
+    time.sleep(0.001)
+    return next_ms
 
 
 def peak(rows, column, doing):
