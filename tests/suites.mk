@@ -165,8 +165,8 @@ tsan-sample-run:
 	  $(addprefix tests/,$(TSAN_FILES))
 
 # The upgrade tests start from the programs of each release, compiled from the repository's history.
-PREVIOUS_RELEASE := 4e51b21f
-RELEASES := 1a3e3d4 98634b1 d8922e82 2c9fa478 bacab0d3 705f345b $(PREVIOUS_RELEASE)
+PREVIOUS_RELEASE := 55042441
+RELEASES := 1a3e3d4 98634b1 d8922e82 2c9fa478 bacab0d3 705f345b 4e51b21f $(PREVIOUS_RELEASE)
 previous-release: build/releases/$(PREVIOUS_RELEASE)/build/warren
 releases: $(RELEASES:%=build/releases/%/build/warren)
 # Some earlier releases need a library that this version does without.

@@ -3,7 +3,7 @@
 #pragma once
 #include "node/base/feature.h"
 
-#define WARREN_VERSION "0.8.0"
+#define WARREN_VERSION "0.9.0"
 // The RabbitMQ release whose behaviour this program follows.
 #define RABBITMQ_VERSION "4.4.0"
 

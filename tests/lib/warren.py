@@ -11,13 +11,14 @@ from written_log import await_written_log
 top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 build = sandbox.BUILD
 QUORUM = {"x-queue-type": "quorum"}
-PREVIOUS_RELEASE = "4e51b21f"  # As in tests/suites.mk.
+PREVIOUS_RELEASE = "55042441"  # As in tests/suites.mk.
 RELEASE_0_4 = "2c9fa478"
 RELEASE_0_5 = "bacab0d3"
 RELEASE_0_6 = "705f345b"
 RELEASE_0_7 = "4e51b21f"
-LEVEL = 9  # As in node/base/level.h.
-RELEASE_LEVELS = {"98634b1": 3, "d8922e82": 4, "2c9fa478": 5, "bacab0d3": 6, "705f345b": 7, "4e51b21f": 8}
+LEVEL = 10  # As in node/base/level.h.
+RELEASE_LEVELS = {"98634b1": 3, "d8922e82": 4, "2c9fa478": 5, "bacab0d3": 6, "705f345b": 7, "4e51b21f": 8,
+                  "55042441": 9}
 IS_BENCH = "WARREN_BENCH" in os.environ
 CONNECTION_LIMITS = dict(heartbeat=60, blocked_connection_timeout=LIMIT_S, socket_timeout=LIMIT_S, stack_timeout=LIMIT_S)
 NODE_ENV = {}  # What sample.py adds to the environment of every node.

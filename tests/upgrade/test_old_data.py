@@ -203,7 +203,7 @@ CONTENTS = {
     + [(Retries, "quorum"), (Streams, "stream")],
 }
 CONTENTS["4e51b21f"] = CONTENTS["705f345b"] = CONTENTS["bacab0d3"] = CONTENTS["98634b1"]
-CONTENTS["2c9fa478"] = CONTENTS["d8922e82"] = CONTENTS["98634b1"]
+CONTENTS["55042441"] = CONTENTS["2c9fa478"] = CONTENTS["d8922e82"] = CONTENTS["98634b1"]
 
 
 def name_of(place, part, kind):
@@ -256,7 +256,8 @@ def flush(cluster, channel):
                                           ("2c9fa478", "kill"), ("2c9fa478", "stop"),
                                           ("bacab0d3", "kill"), ("bacab0d3", "stop"),
                                           ("705f345b", "kill"), ("705f345b", "stop"),
-                                          ("4e51b21f", "kill"), ("4e51b21f", "stop")])
+                                          ("4e51b21f", "kill"), ("4e51b21f", "stop"),
+                                          ("55042441", "kill"), ("55042441", "stop")])
 def test_the_data_of_a_release_opens_whole(release, end):
     conf = "warren.wal_file_bytes = 1MiB\n"
     with Cluster(3, conf, env={"WARREN_BUILD": release_build(release)}) as cluster:

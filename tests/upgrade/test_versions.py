@@ -13,7 +13,7 @@ from warren import Cluster, Consumer, Publisher, build, check_deliveries, releas
 
 pytestmark = pytest.mark.long
 SECRET = b"local-cluster"
-LEVEL = 9  # node/base/level.h
+LEVEL = 10  # node/base/level.h
 HELLO, CHALLENGE, PROOF, BEAT = 1, 2, 3, 4
 CONF = "warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 8MiB\n"
 state = {"next": 0, "queues": 0}
@@ -300,7 +300,7 @@ def test_a_later_node_that_speaks_our_version_too_is_heard(cluster, backlog):
     cluster.do("stop", "n3")
     me = Identity(cluster, "n3")
     machine = field(13, field(1, b"quorum_queue") + field(2, 900)) + field(13, field(1, b"a_new_machine") + field(2, 1))
-    hello = "n3@localhost", 1, 9, me, field(12, 77) + machine + field(99, b"unheard of") + field(100, 5)
+    hello = "n3@localhost", 1, LEVEL + 1, me, field(12, 77) + machine + field(99, b"unheard of") + field(100, 5)
     s = dialled(cluster, "n1", *hello)
     assert not s.refusal and s.is_proven, f"refused when dialling: {s.refusal} {s.text}"
     with socket.create_server(("127.0.0.1", cluster.port("n3", "cluster"))) as server:
