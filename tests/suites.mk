@@ -68,7 +68,7 @@ ALONE_scale := tests/limits tests/storage
 ALONE_faults := tests/fault
 ALONE_cluster := tests/cluster tests/host
 ALONE_deploy := tests/deploy tests/operator
-ALONE_import := tests/import tests/backup tests/compatibility
+ALONE_import := tests/import tests/backup tests/migration tests/compatibility
 ALONE_other := $(addprefix --ignore=,$(foreach part,$(ALONE_PARTS),$(ALONE_$(part))))
 ALONE_TARGETS := $(addprefix test-alone-,$(ALONE_PARTS) other)
 .PHONY: $(ALONE_TARGETS)
