@@ -193,16 +193,17 @@ static enum rc start_node(struct boot_import *b)
     return node_start(n, &b->error);
 }
 
-static enum rc run_verb(struct boot_import *b, const char *verb, const char *argument)
+static enum rc run_verb(struct boot_import *b, const char *const words[3])
 {
-    return isolation_run_verb(b->node, (const char *[3]){verb, argument}, is_interrupted, b, &b->error);
+    return isolation_run_verb(b->node, words, is_interrupted, b, &b->error);
 }
 
 static enum rc load_backup(struct boot_import *b)
 {
     TRY(start_node(b));
-    TRY(run_verb(b, "await_startup", NULL));
-    const enum rc restored = run_verb(b, "restore", b->backup);
+    TRY(run_verb(b, (const char *[3]){"await_startup"}));
+    // The node takes the place of the RabbitMQ on this volume, so it takes over that broker's links too.
+    const enum rc restored = run_verb(b, (const char *[3]){"restore", b->backup, "--links"});
     struct disk *d = b->node->cluster.disk;
     remove_if_backup(d, BACKUP_NAME);
     if (restored != RC_OK) {

@@ -122,7 +122,7 @@ def test_a_restored_shovel_starts_when_the_messages_are_in_place(single, other, 
     target.put("users/late", {"password": "late", "tags": ""})
     target.put(path("permissions", "target", "late"), EVERYTHING)
     target.queue("moved")
-    single.ctl("n1", "restore", tmp_path / "file")
+    single.ctl("n1", "restore", tmp_path / "file", "--links")
     assert target.bodies("moved", b"3") == [b"1", b"2", b"3"]
     wait_until(lambda: site.api.get("parameters/shovel") == [], "the shovel to delete itself")
     site.delete("vhosts", "saved")

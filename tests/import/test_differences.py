@@ -107,6 +107,13 @@ def test_a_dry_run_and_a_start_agree_on_shovels_and_upstreams(box, volume):
         assert names.count("good") == 2 and "bad" not in names
 
 
+def test_a_start_takes_over_a_link_to_another_broker(box, volume):
+    """No policy uses the upstream, so nothing connects."""
+    add_parameter(volume, b"federation-upstream", b"far", {b"uri": b"amqp://broker.invalid"})
+    with NodeOnVolume(box, volume, IMPORTS) as node:
+        assert "far" in [row["name"] for row in node.start().json("list_parameters")]
+
+
 def test_a_volume_with_two_nodes_says_what_each_holds_and_which_was_used_last(box, volume):
     add_queue(volume, b"/", b"old", [])
     before = run_import(volume, "--estimate")["messages"]

@@ -277,7 +277,7 @@ def test_a_restored_link_removes_the_bindings_of_the_original(up, tmp_path):
                 cluster.ctl("n1", "backup", tmp_path / "backup", "-p", up.vhost)
             else:
                 up.publish("x", "kept", b"%d" % generation)
-                cluster.ctl("n1", "restore", tmp_path / "backup")
+                cluster.ctl("n1", "restore", tmp_path / "backup", "--links")
                 down = Site(cluster, up.vhost)
                 down.take("q", b"%d" % generation)
             link = down.await_links(1)[0]

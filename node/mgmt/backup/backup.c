@@ -289,14 +289,15 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_IN_CLI | MGMT_HARMLESS,
      .timeout_s = 120},
     {.name = "restore",
-     .usage = "FILE [QUEUE...] [--check] [--overwrite] [--keep-existing] [--append]",
+     .usage = "FILE [QUEUE...] [--check] [--overwrite] [--keep-existing] [--append] [--links] [--no-links]",
      .help =
          "Loads a backup into the cluster. It changes nothing if the file is damaged, or if an object "
          "differs or a queue has messages already; --overwrite replaces those, and --keep-existing leaves "
          "them. With -p it loads one vhost. With QUEUE it loads only those queues and streams of that vhost, "
-         "or of /, with their bindings, and --append adds to the messages that those queues have. With "
-         "--check it only verifies the file, and --dry-run lists what it "
-         "would do and refuse. The file \"-\" is standard input.",
+         "or of /, with their bindings, and --append adds to the messages that those queues have. A backup "
+         "with shovels or federation upstreams that connect to other brokers needs --links, which restores "
+         "and starts them, or --no-links, which leaves them out. With --check it only verifies the file, and "
+         "--dry-run lists what it would do and refuse. The file \"-\" is standard input.",
      .flags = MGMT_IN_CLI,
      .timeout_s = 600},
     {.name = "backup_definitions", .run = backup_definitions, .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY},

@@ -71,3 +71,12 @@ bool restore_names_queues(const struct target *t);
 bool restore_is_chosen(const struct target *t, json_t *entry);  // A queue, or a vhost's records of MQTT.
 // Removes the rest from the definitions. Gives an error answer if they lack what was named, or else NULL.
 json_t *restore_choose(const struct target *t, json_t *definitions);
+
+// ---- restore_links.c: the shovels and upstreams that connect to other brokers ----
+
+// Gives them as an array for backup_list, without passwords. With --no-links it also removes them from the
+// definitions.
+json_t *restore_links_choose(const struct target *t, json_t *definitions);
+// Whether there are some, and the command has neither --links nor --no-links.
+bool restore_links_need_option(const struct target *t, json_t *links);
+void restore_links_ask(json_t *links, struct buf *text);  // Appends the links, and what the two options do.

@@ -422,11 +422,11 @@ static json_t *restore_definitions(struct restore *r)
 
 // ---- pauses ----
 
-static void name_paused(struct restore *r, const char *headline, json_t *queues)
+static void warn_of(struct restore *r, const char *headline, json_t *entries)
 {
-    if (json_array_size(queues) > 0) {
+    if (json_array_size(entries) > 0) {
         buf_printf(&r->warning, "%s", headline);
-        backup_list(&r->warning, queues);
+        backup_list(&r->warning, entries);
         buf_u8(&r->warning, '\n');
     }
 }
@@ -453,7 +453,7 @@ static json_t *restore_pauses(struct restore *r)
         }
         json_decref(answer);
     }
-    name_paused(r, "these queues are paused, as they were in the backup:", paused);
+    warn_of(r, "these queues are paused, as they were in the backup:", paused);
     json_decref(paused);
     return error;
 }
@@ -733,6 +733,34 @@ static json_t *load_all(struct restore *r)
     return error ? with_advice(r, error) : answer_restored(r);
 }
 
+// Returns the refusal of a real run that has not been told what to do about links to other brokers, or NULL.
+// A dry run shows them in its plan.
+static json_t *check_links(struct restore *r, bool is_check)
+{
+    const struct command *c = r->target->command;
+    json_t *links = r->plan.outside_links;
+    if (c->is_dry_run && !is_check) {
+        return NULL;
+    }
+    if (!restore_links_need_option(r->target, links)) {
+        if (!is_check && command_has_flag(c, "no-links")) {
+            warn_of(r, "these links to other brokers are left out:", links);
+        }
+        return NULL;
+    }
+    struct buf text = {0};
+    restore_links_ask(links, &text);
+    json_t *error = NULL;
+    if (is_check) {
+        buf_printf(&r->warning, "%.*s\n", SPAN_TEXT(buf_span(&text)));
+    } else {
+        error = json_pack("{s:i, s:o}", "exit", EXIT_DATAERR, "error",
+                          json_sprintf("%s, because %.*s", refused, SPAN_TEXT(buf_span(&text))));
+    }
+    buf_deinit(&text);
+    return error;
+}
+
 static json_t *run(struct restore *r)
 {
     const struct command *c = r->target->command;
@@ -745,13 +773,14 @@ static json_t *run(struct restore *r)
     if (answer) {
         return answer;
     }
-    if (json_array_size(r->totals.missing) > 0) {
-        buf_printf(&r->warning, "the backup was taken without the messages of these queues:");
-        backup_list(&r->warning, r->totals.missing);
-        buf_u8(&r->warning, '\n');
+    r->plan.outside_links = restore_links_choose(r->target, r->definitions);
+    answer = check_links(r, is_check);
+    if (answer) {
+        return answer;
     }
+    warn_of(r, "the backup was taken without the messages of these queues:", r->totals.missing);
     if (is_check || c->is_dry_run) {
-        name_paused(r, "these queues are paused in the backup:", r->pauses);
+        warn_of(r, "these queues are paused in the backup:", r->pauses);
     }
     if (is_check) {
         return answer_check(r);

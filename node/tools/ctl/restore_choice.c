@@ -130,5 +130,13 @@ json_t *restore_check_options(const struct target *t)
         return cli_error(EXIT_USAGE, "Error (argument validation): --append needs the names of queues, and "
                                      "excludes --overwrite and --keep-existing");
     }
+    if (command_has_flag(t->command, "links") && command_has_flag(t->command, "no-links")) {
+        return cli_error(EXIT_USAGE,
+                         "Error (argument validation): --links and --no-links exclude each other");
+    }
+    if (command_has_flag(t->command, "links") && restore_names_queues(t)) {
+        return cli_error(EXIT_USAGE, "Error (argument validation): named queues are restored without "
+                                     "shovels and upstreams, so --links cannot be used with them");
+    }
     return NULL;
 }

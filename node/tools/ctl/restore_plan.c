@@ -56,9 +56,8 @@ void restore_plan_init(struct restore_plan *p, struct target *t, json_t *definit
 void restore_plan_deinit(struct restore_plan *p)
 {
     json_t *const owned[] = {
-        p->filled,      p->existing, p->blocked,  p->replaced_queues, p->replaced_exchanges,
-        p->differences, p->failures, p->document, p->holds,           p->losses,
-        p->unjudged};
+        p->filled,   p->existing, p->blocked, p->replaced_queues, p->replaced_exchanges, p->differences,
+        p->failures, p->document, p->holds,   p->losses,          p->unjudged,           p->outside_links};
     for (size_t i = 0; i < sizeof(owned) / sizeof(owned[0]); i++) {
         json_decref(owned[i]);
     }

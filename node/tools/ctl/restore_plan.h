@@ -21,6 +21,8 @@ struct restore_plan {
     json_t *differences;
     json_t *failures;  // What cannot be restored.
 
+    json_t *outside_links;  // As restore_links_choose gives them.
+
     json_t *document;  // The definitions to write.
     json_t *holds;   // A document with the bindings of exchange_hold.h, to write before anything is deleted.
     bool has_holds;  // Those, or some that an interrupted restore has left.
@@ -31,7 +33,7 @@ struct restore_plan {
 
 // ---- restore_plan.c ----
 
-// `definitions` are all those of the backup. The caller then fills in `filled`.
+// `definitions` are all those of the backup. The caller then fills in `filled` and `outside_links`.
 void restore_plan_init(struct restore_plan *p, struct target *t, json_t *definitions);
 // Compares the chosen definitions with the cluster. Returns an error answer, or NULL.
 json_t *restore_plan_make(struct restore_plan *p, json_t *definitions);

@@ -46,9 +46,19 @@ static void add_difference(const struct restore_plan *p, json_t *d, json_t *rows
     }
 }
 
+static void add_outside_links(const struct restore_plan *p, json_t *rows)
+{
+    const char *action = command_has_flag(p->target->command, "no-links") ? "skip" : "connect";
+    for (size_t i = 0; i < json_array_size(p->outside_links); i++) {
+        json_t *link = json_array_get(p->outside_links, i);
+        plan_rows_add(rows, text_at(link, "section"), link, action, PLAN_NO_COUNT, text_at(link, "error"));
+    }
+}
+
 static void add_consequences(const struct restore_plan *p, json_t *pauses, json_t *rows)
 {
     json_array_extend(rows, p->losses);
+    add_outside_links(p, rows);
     plan_rows_of_effects(rows, p->import.judged);
     json_t *queues = p->unjudged ? NULL : json_object_get(p->document, "queues");
     for (size_t i = 0; i < json_array_size(queues); i++) {
@@ -98,13 +108,19 @@ json_t *restore_preview(const struct restore_plan *p, json_t *pauses, uint64_t m
                                     : "retained messages and sessions; any that exist are kept");
     }
     int exit_code = EXIT_OK;
+    if (restore_links_need_option(p->target, p->outside_links)) {
+        buf_printf(warning, "a real run would be refused, because ");
+        restore_links_ask(p->outside_links, warning);
+        buf_u8(warning, '\n');
+        exit_code = EXIT_DATAERR;
+    }
     if (!p->overwrites && !p->keeps_existing && json_array_size(p->differences) > 0) {
         buf_printf(warning, "a real run would be refused, because some objects exist already. ");
         restore_plan_name_options(p, warning);
         exit_code = EXIT_DATAERR;
     } else if (json_array_size(p->failures) > 0) {
         buf_printf(warning, "a real run could not restore %zu of the objects.", json_array_size(p->failures));
-        exit_code = EXIT_TEMPFAIL;
+        exit_code = exit_code == EXIT_OK ? EXIT_TEMPFAIL : exit_code;
     }
     return json_pack("{s:i, s:s, s:o, s:o}", "exit", exit_code, "banner",
                      "Dry run: nothing was changed. A restore would do this:", "columns", plan_rows_columns(),
