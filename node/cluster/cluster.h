@@ -42,6 +42,7 @@ struct force {
     bool was_on;            // The same, as of the start: for all workers.
     bool is_meta_given_up;  // The metadata group begins a new log.
     bool was_damaged;
+    bool has_come_up;          // Without being forced, and no request is left on the disk.
     bool is_forgetting;        // A node's record is being deleted.
     uint32_t recovering;       // Records of queues that are being written.
     uint32_t nodes;            // In the metadata as found.

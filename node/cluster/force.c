@@ -153,6 +153,7 @@ static void look_at_peer(void *ctx, const struct peer_info *p)
 static uint64_t stop_looking(struct cluster *n, const char *why)
 {
     n->force.is_looking = false;
+    n->force.at_ns = 0;
     if (refuse(n, why) != RC_OK) {
         log_error("the file " FORCE_FILE " in %s cannot be removed: do that by hand", n->config->data_dir);
     }
@@ -394,16 +395,34 @@ static bool is_settled(struct cluster *n, uint64_t now)
     return u.queues == 0 || now >= n->force.until_ns;
 }
 
+// An operator may ask while the node waits for its majority. If that comes after all, the request must go, or it
+// would split the cluster at a later start.
+static uint64_t drop_unneeded_request(struct cluster *n, uint64_t now)
+{
+    bool is_asked = false;
+    enum rc rc = disk_has_file(n->disk, FORCE_FILE, &is_asked);
+    if (rc == RC_OK && is_asked) {
+        log_notice("force_boot is cancelled, because this node has found its majority");
+        rc = force_forget(n);
+    }
+    n->force.has_come_up = rc == RC_OK;
+    n->force.at_ns = now + retry_longest_ns(RETRY_FAILED);
+    return n->force.has_come_up ? UINT64_MAX : n->force.at_ns;
+}
+
 uint64_t force_turn(struct cluster *n, uint64_t now, bool is_up)
 {
     if (n->force.is_looking) {
         return is_up ? stop_looking(n, "this node is up without it") : look_for_others(n, now);
     }
-    if (!n->force.is_on || !is_up) {
+    if (!is_up || n->force.has_come_up || (n->force.was_on && !n->force.is_on)) {
         return UINT64_MAX;
     }
     if (now < n->force.at_ns) {
         return n->force.at_ns;
+    }
+    if (!n->force.is_on) {
+        return drop_unneeded_request(n, now);
     }
     if (!is_settled(n, now)) {
         n->force.at_ns = now + retry_longest_ns(RETRY_SOON);

@@ -48,7 +48,7 @@ static const char *const bitnami_variables[][2] = {
     {"RABBITMQ_ERL_COOKIE", "RABBITMQ_ERLANG_COOKIE"},
     {"RABBITMQ_ERL_COOKIE_FILE", "warren.cluster_secret in a file"},
     {"RABBITMQ_PLUGINS", "RABBITMQ_ENABLED_PLUGINS"},
-    {"RABBITMQ_FORCE_BOOT", "warrenctl force_boot"},
+    {"RABBITMQ_FORCE_BOOT", "nothing in its place, since nodes can start in any order"},
     {"RABBITMQ_LOAD_DEFINITIONS", "definitions.local.path in a file"},
     {"RABBITMQ_DEFINITIONS_FILE", "definitions.local.path in a file"},
     {"RABBITMQ_ENABLE_LDAP", "auth_backends in a file"},

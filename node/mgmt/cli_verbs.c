@@ -41,9 +41,12 @@ static const struct mgmt_op node_ops[] = {
      .timeout_s = 10},
     {.name = "force_boot",
      .help = "Lets a node start alone with the data it has, after the rest of its cluster is lost for good. "
-             "It takes effect at the next start, and confirmed messages may be missing.",
+             "It takes effect at the next start, and confirmed messages may be missing. As rabbitmqctl "
+             "force_boot, which start scripts run as a routine, it changes nothing and exits with 0.",
      .flags = MGMT_IN_CLI},
-    {.name = "force_standalone_khepri_boot", .help = "Is another name for force_boot.", .flags = MGMT_IN_CLI},
+    {.name = "force_standalone_khepri_boot",
+     .help = "Does what warrenctl force_boot does, also under the name rabbitmqctl.",
+     .flags = MGMT_IN_CLI},
     {.name = "log_tail_stream",
      .usage = "[-d|--duration SECONDS]",
      .help =

@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from rabbitmq_tools import TOOLS, Tools
 from stream_files import content_of
 from waiting import wait_until
-from warren import QUORUM, Cluster, Consumer, Publisher
+from warren import QUORUM, Cluster, Consumer, Publisher, log_phrase
 
 pytestmark = pytest.mark.long
 FIRST_NEW = 100000  # Number of the first message that is published afterwards.
@@ -206,6 +207,40 @@ def test_force_boot_is_refused_while_another_member_is_there(cluster):
     consumer = Consumer(cluster, "n3", "shared"); consumer.start()
     consumer.wait_for(range(200))
     consumer.stop()
+
+
+@pytest.mark.smoke
+def test_what_start_scripts_for_rabbitmq_do_forces_no_boot(cluster):
+    tools = Tools(cluster.sandbox.directory, f"{cluster.root}/n1.conf")
+    assert "Nothing was changed" in tools.run("rabbitmqctl", "force_boot").stdout, "while the node runs"
+    for n in ("n1", "n2", "n3"): cluster.do("kill", n)
+    for tool in TOOLS.split():
+        assert "Nothing was changed" in tools.run(tool, "force_boot").stdout
+    assert not os.path.exists(f"{cluster.root}/n1/force_boot")
+    Path(cluster.root, "n1", "force_load").touch()
+    cluster.do("start", "n1", env={"RABBITMQ_FORCE_BOOT": "yes"})
+    wait_until(lambda: "majority" in cluster.waiting_for("n1"), "n1 to wait")
+    assert log_phrase("force_boot: looking for") not in log_of(cluster, "n1")
+    for n in ("n2", "n3"): cluster.do("start", n)
+    for n in ("n1", "n2", "n3"): cluster.do("await", n)
+    assert nodes(cluster, "n1") == ["n1", "n2", "n3"]
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("tool, verb", [("warrenctl", "force_boot"), ("rabbitmqctl", "force_standalone_khepri_boot")])
+def test_a_node_that_finds_its_majority_drops_the_request(cluster, tool, verb):
+    marker = Path(cluster.root, "n1", "force_boot")
+    for n in ("n1", "n2", "n3"): cluster.do("kill", n)
+    cluster.do("start", "n1")
+    wait_until(lambda: "majority" in cluster.waiting_for("n1"), "n1 to wait")
+    if tool == "warrenctl":
+        cluster.ctl("n1", verb)
+    else:
+        Tools(cluster.sandbox.directory, f"{cluster.root}/n1.conf").run(tool, verb)
+    assert marker.exists()
+    for n in ("n2", "n3"): cluster.do("start", n)
+    for n in ("n1", "n2", "n3"): cluster.do("await", n)
+    wait_until(lambda: not marker.exists(), "the request to go, which would split a later start")
 
 
 def test_a_survivor_forms_its_own_cluster_which_others_join_only_as_new_nodes(cluster):

@@ -280,8 +280,17 @@ static json_t *find_data_dir(struct target *t, char *out, size_t size)
     return error;
 }
 
+// A node deletes the marker when it comes up. This catches one that came up just before the marker was there.
+static bool has_come_up(struct target *t)
+{
+    json_t *status = target_ask_verb(t, "status", command_timeout_ms(t->command));
+    const bool is_up = answer_is_ok(status) && json_string_length(field_of(status, "waiting_for")) == 0;
+    json_decref(status);
+    return is_up;
+}
+
 // Leaves a marker in the data directory, which node/cluster/force.c reads at the next start.
-static json_t *force_boot(struct target *t)
+static json_t *request_forced_boot(struct target *t)
 {
     char dir[PATH_MAX];
     json_t *answer = find_data_dir(t, dir, sizeof(dir));
@@ -302,6 +311,9 @@ static json_t *force_boot(struct target *t)
     } else if ((fd = openat(dir_fd, "force_boot", O_WRONLY | O_CREAT | O_CLOEXEC, 0644)) < 0 ||
                fsync(fd) != 0 || fsync(dir_fd) != 0) {
         answer = cli_error(EXIT_UNAVAILABLE, "%s/force_boot cannot be written: %s", dir, strerror(errno));
+    } else if (has_come_up(t) && (unlinkat(dir_fd, "force_boot", 0) == 0 || errno == ENOENT) &&
+               fsync(dir_fd) == 0) {
+        answer = cli_error(EXIT_UNAVAILABLE, "the node has come up meanwhile, so nothing was changed");
     } else {
         answer = ok_answer(
             t, json_sprintf("When the node on %s is started next it goes on with what it can read, unless "
@@ -315,6 +327,17 @@ static json_t *force_boot(struct target *t)
         close(dir_fd);
     }
     return answer;
+}
+
+// Start scripts for RabbitMQ run this at every start, where it never makes a node leave its cluster.
+static json_t *force_boot(struct target *t)
+{
+    if (!t->command->is_rabbitmq_name) {
+        return request_forced_boot(t);
+    }
+    return ok_answer(t, json_string("Nothing was changed. Warren's nodes can start in any order, and serve once "
+                                    "a majority of them is up. If that majority is lost for good, run "
+                                    "`warrenctl force_boot`."));
 }
 
 // ---- Diagnostics ----
@@ -430,7 +453,7 @@ json_t *local_verbs_run(struct target *t)
         {"start_app", across_restart},
         {"force_boot", force_boot},
         {"check_port_connectivity", check_port_connectivity},
-        {"force_standalone_khepri_boot", force_boot},
+        {"force_standalone_khepri_boot", request_forced_boot},
         {"log_tail", log_tail_run},
         {"log_tail_stream", log_tail_stream_run},
         {"consume_event_stream", event_stream_run},
