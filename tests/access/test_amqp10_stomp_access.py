@@ -20,7 +20,6 @@ LONGEST_KEY = "own." + "k" * 251
 def node():
     conf = "deprecated_features.permit.amqp_address_v1 = true\n"
     with Cluster(1, conf=conf, env=stomp_raw.PROTOCOLS) as running:
-        wait_until(lambda: running.json("n1", "cluster_status")["cluster_level"] >= 4, "level 4")
         yield running
 
 

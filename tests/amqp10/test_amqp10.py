@@ -22,7 +22,7 @@ from http_api import Api
 from lone_node import Node
 from metrics import Scrape
 from waiting import LIMIT_S, wait_until
-from warren import Cluster, build, release_build
+from warren import Cluster
 
 TYPES = ["classic", "quorum", "stream"]
 FIRST = stream_filter("rabbitmq:stream-offset-spec", "first")
@@ -35,16 +35,9 @@ BARE = (amqp10.section("properties", [("ulong", 7), b"guest", None, "subject"]) 
 numbers = itertools.count()
 
 
-def await_level(cluster):
-    for node in range(1, cluster.nodes + 1):
-        wait_until(lambda node=node: cluster.json(f"n{node}", "cluster_status")["cluster_level"] >= 4,
-                   "level 4")
-
-
 @pytest.fixture(scope="module")
 def nodes():
     with Cluster(3, conf="max_message_size = 4194304\n") as running:
-        await_level(running)
         yield running
 
 
@@ -590,7 +583,6 @@ class Traffic(MessagingHandler):
 
 @pytest.mark.parametrize("kind", ["quorum", "stream"])
 def test_proton_loses_nothing_when_the_leader_is_killed(own_cluster, kind):
-    await_level(own_cluster)
     queue = declare(own_cluster, kind)
     own_cluster.queue_row("n2", queue)
     leader = wait_until(lambda: own_cluster.leader("n1", queue), "a leader")
@@ -604,7 +596,6 @@ def test_proton_loses_nothing_when_the_leader_is_killed(own_cluster, kind):
 @pytest.mark.parametrize("kind, scheme", [("quorum", "amqp"), ("stream", "ws")])
 def test_rhea_loses_nothing_when_the_leader_is_killed(kind, scheme):
     with Cluster(3, env={"WARREN_PROTOCOLS": "web_amqp"}) as cluster:
-        await_level(cluster)
         queue = declare(cluster, kind)
         leader = wait_until(lambda: cluster.leader("n1", queue), "a leader")
         port = cluster.port("n3" if leader == "n2" else "n2", "web_amqp" if scheme == "ws" else "amqp")
@@ -637,7 +628,6 @@ def test_credit_holds_while_the_leader_moves(nodes):
 
 
 def test_an_alarm_closes_the_window_and_consumers_go_on(single):
-    await_level(single)
     queue = declare(single)
     fill(single, queue, 1)
     with connect(single) as c:
@@ -671,7 +661,6 @@ def send_unroutable(c, link, count, size):
 
 
 def test_credit_and_window_grow_for_small_messages_only(single):
-    await_level(single)
     with connect(single) as c:
         await_window(c)
         link = c.sender("/exchanges/amq.direct/nowhere")
@@ -681,7 +670,6 @@ def test_credit_and_window_grow_for_small_messages_only(single):
 
 
 def test_a_grown_window_lets_no_more_bytes_in_during_an_alarm(single):
-    await_level(single)
     with connect(single) as c, ThreadPoolExecutor() as pool:
         await_window(c)
         link = c.sender("/exchanges/amq.direct/nowhere")
@@ -700,7 +688,6 @@ def test_a_grown_window_lets_no_more_bytes_in_during_an_alarm(single):
 
 
 def test_a_backup_keeps_the_bare_message(single, tmp_path):
-    await_level(single)
     queue = declare(single)
     with connect(single) as c:
         await_window(c)
@@ -723,19 +710,7 @@ def test_tls_behind_a_proxy(box, tmp_path):
 
     with Node(box, conf + authority.issue("server").options("ssl_options")) as node:
         node.start()
-        status = ("cluster_status", "--formatter", "json")
-        wait_until(lambda: json.loads(node.ctl(*status).stdout)["cluster_level"] >= 4, "level 4")
         with Client(port, "app:guest", wrap).open().begin() as c:
             assert c.publish(c.sender("/exchanges/amq.fanout"), amqp10.message(b"m")).name == "released"
             rows = node.ctl("list_connections", "peer_host", "ssl", "--no-table-headers").stdout
             assert rows.split() == ["192.0.2.1", "true"]
-
-
-@pytest.mark.long
-def test_clients_are_refused_until_every_node_is_upgraded():
-    with Cluster(2, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
-        mixed.do("stop", "n1")
-        for step in ("start", "await"):
-            mixed.do(step, "n1", env={"WARREN_BUILD": build})
-        with Client(mixed.port("n1")).open() as c:
-            assert b"until every node" in c.expect("close").fields[0].fields[1]

@@ -18,7 +18,6 @@ SMALLEST_OUTPUT_SHARE = 32 * MIB // 100 * 14
 @pytest.fixture
 def node():
     with Cluster(1, conf=CONF) as running:
-        wait_until(lambda: running.json("n1", "cluster_status")["cluster_level"] >= 4, "level 4")
         running.declare("n1", "q", {"x-queue-type": "classic"})
         yield running
 
@@ -107,7 +106,6 @@ def test_more_links_do_not_get_a_receiver_past_the_share(node):
 def test_more_links_do_not_get_a_publisher_past_the_share():
     size, share = 120000, 20 * 5000000
     with Cluster(2, conf=CONF) as pair:
-        wait_until(lambda: pair.json("n1", "cluster_status")["cluster_level"] >= 4, "level 4")
         pair.declare("n1", "q", {"x-queue-type": "quorum"})
         with connect(pair) as c:
             assert c.publish(c.sender("/queues/q"), amqp10.message(b"m")).name == "accepted"

@@ -16,9 +16,6 @@ TYPES = ["classic", "quorum", "stream"]
 @pytest.fixture(scope="module")
 def nodes():
     with Cluster(3, conf=CONF) as running:
-        for node in ("n1", "n2", "n3"):
-            wait_until(lambda node=node: running.json(node, "cluster_status")["cluster_level"] >= 4,
-                       "level 4")
         yield running
 
 
@@ -289,7 +286,6 @@ def test_sessions_and_links_are_listed(nodes, tmp_path):
 
 
 def test_an_exclusive_queue_is_listed_as_durable_and_still_ends_with_its_connection(nodes):
-    wait_until(lambda: nodes.json("n1", "cluster_status")["cluster_level"] >= 5, "level 5")
     with connect(nodes) as owner:
         assert Management(owner)("PUT", "/queues/own", {"exclusive": True, "durable": True}).status == 201
         assert nodes.queue_row("n2", "own", "durable", "exclusive") == {

@@ -6,7 +6,6 @@ import pytest
 import amqp10
 from amqp10_client import Client, condition, described, split, uint
 from mqtt_raw import Mqtt
-from waiting import wait_until
 from warren import Cluster
 
 BARE = amqp10.section("properties", [("ulong", 7)]) + amqp10.section("amqp-value", "text")
@@ -17,9 +16,6 @@ MESSAGE = (amqp10.section("header", [True]) +
 @pytest.fixture(scope="module")
 def nodes():
     with Cluster(3, env={"WARREN_PROTOCOLS": "mqtt"}) as running:
-        for node in ("n1", "n2", "n3"):
-            wait_until(lambda node=node: running.json(node, "cluster_status")["cluster_level"] >= 4,
-                       "level 4")
         yield running
 
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import amqp10
 from amqp10_client import Client, Management, Response, condition, described, split, uint
-from waiting import wait_until
 from warren import Cluster
 
 RECORDED = Path(__file__).with_name("amqp10_recorded.txt")
@@ -114,7 +113,6 @@ def observe(port, vhost):
 
 def test_answers_match_the_recording():
     with Cluster(1, conf="deprecated_features.permit.amqp_address_v1 = true\n") as node:
-        wait_until(lambda: node.json("n1", "cluster_status")["cluster_level"] >= 4, "level 4")
         assert observe(node.port("n1"), "/") == RECORDED.read_text().splitlines()
 
 

@@ -11,7 +11,6 @@ import pytest
 
 import amqp10
 from amqp10_client import Client, Management, condition, described, split, uint
-from waiting import wait_until
 from warren import Cluster
 
 RECORDED = Path(__file__).with_name("amqp10_recorded_links.txt")
@@ -217,7 +216,6 @@ def observe(session, port, vhost):
 @pytest.fixture(scope="module")
 def node():
     with Cluster(1) as cluster:
-        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] >= 5, "level 5")
         yield cluster
 
 

@@ -1,6 +1,5 @@
 """AMQP 1.0 over WebSocket (docs/reference/websocket.md)."""
 import io
-import json
 from pathlib import Path
 
 import pytest
@@ -10,7 +9,7 @@ from amqp10_client import Client, Management, condition, split
 from certificates import Identity
 from lone_node import Node
 from stomp_raw import WebSocket
-from waiting import LIMIT_S, wait_until
+from waiting import LIMIT_S
 from warren import Cluster, top
 
 AMQP = {"Sec-WebSocket-Protocol": "binary, amqp"}
@@ -49,7 +48,6 @@ def test_rhea_works_in_a_browser(tmp_path):
         connection.open_sender("/queues/browser")
             .once("sendable", ({sender}) => sender.send({body: "grüße"}));"""
     with Cluster(1, env={"WARREN_PROTOCOLS": "web_amqp"}) as node:
-        wait_until(lambda: node.json("n1", "cluster_status")["cluster_level"] >= 4, "level 4")
         node.declare("n1", "browser")
         # Any page will do that has no security policy.
         driver = Browser(node.port("n1", "prometheus"), tmp_path, "/metrics").driver
@@ -72,8 +70,6 @@ def test_tls_the_origin_and_the_subprotocol(box, tmp_path):
 
     with Node(box, conf + authority.issue("server").options("web_amqp.ssl")) as node:
         node.start()
-        status = ("cluster_status", "--formatter", "json")
-        wait_until(lambda: json.loads(node.ctl(*status).stdout)["cluster_level"] >= 4, "level 4")
         assert upgrade({}).status == 400
         assert upgrade(AMQP | {"Origin": "https://other.example"}).status == 403
         link = upgrade(AMQP | {"Origin": "https://app.example"})

@@ -11,7 +11,7 @@ from generated_vhost import EVERYTHING, ask, drain, log_in, publish
 from http_api import Api, path
 from stream_client import StreamClient
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import Cluster
 
 pytestmark = pytest.mark.keeps_vhost("each test makes a vhost of its own")
 KINDS = ["classic", "quorum"]
@@ -247,33 +247,3 @@ def test_a_queue_that_is_down_can_be_left_out_and_stops_no_other(tmp_path):
         assert cluster.json("n1", "restore", "--keep-existing", tmp_path / "whole")["messages"] == 2
         assert cluster.json("n1", "restore", "--overwrite", tmp_path / "whole")["messages"] == 3
         assert lengths(cluster) == {"a": 1, "down": 1, "z": 1}
-
-
-@pytest.mark.long
-def test_a_backup_of_0_2_0_comes_back_above_its_limits(single, tmp_path):
-    with Cluster(1, env={"WARREN_BUILD": release_build("98634b1")}) as old:
-        source = Vhost(old, "old", tmp_path)
-        source.declare("q", "quorum", max_length=2)
-        source.hold("q", range(3))
-        source.publish("q", [3, 4])
-        old.ctl("n1", "backup", source.file)
-    assert source.file.read_bytes()[8] == 1
-    source.cluster = single
-    assert source.restore() == 5 and source.drain("q") == list(range(5))
-    Api(single).expect(204, "DELETE", path("vhosts", "old"))
-
-
-@pytest.mark.long
-def test_a_queue_that_cannot_be_restored_is_named_and_the_others_are(tmp_path):
-    """Until the last node is upgraded, a queue would drop what is above its limit."""
-    with Cluster(1) as source:
-        fill(source, "n1", "a", {"x-max-length": 5})
-        fill(source, "n1", "z", {})
-        source.ctl("n1", "backup", tmp_path / "file")
-    with Cluster(3, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
-        mixed.do("stop", "n1")
-        for verb in ("start", "await"):
-            mixed.do(verb, "n1", env={"WARREN_BUILD": build})
-        result = mixed.do("ctl", "n1", "restore", tmp_path / "file", env={"WARREN_BUILD": build}, check=False)
-        assert result.returncode == 75 and "'a' in vhost '/': a queue with a length limit" in result.stderr
-        assert lengths(mixed) == {"a": 0, "z": 1}

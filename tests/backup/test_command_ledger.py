@@ -3,15 +3,6 @@ An independent ledger must agree with its dry run, its report and its exit code.
 
 LEDGER_SEED is the first seed, and LEDGER_SEEDS their number for each command. `-m alone` runs 200 of each,
 and 30 cutovers with each real RabbitMQ.
-
-To see it find the faults of release 0.6.0, run `make releases` and then:
-
-    WARREN_BUILD=build/releases/705f345b/build LEDGER_SEEDS=16 /usr/bin/python3 -m pytest --tb=line \\
-        tests/backup/test_command_ledger.py -k 'Move-6] or Replay-2] or cutover[10] or cutover[16]'
-
-- Move-6 and Replay-2 push the waiting messages out of a target with a length limit, and exit with 0.
-- cutover[10] leaves both brokers closed, because unacknowledged messages take a queue over its limit.
-- cutover[16] exits with 0, and then a queue expires, because its x-expires has counted from --prepare.
 """
 import os
 import random

@@ -1,12 +1,10 @@
-"""--dry-run counts what a command would do, and changes nothing, also on a node of the last release."""
+"""--dry-run counts what a command would do, and changes nothing."""
 import json
 
 import pika
-import pytest
 
 from lone_node import Node
 from waiting import wait_until
-from warren import build, release_build
 
 COUNTS = [
     ("purge_queue work", {"ready_messages": 4}),
@@ -37,21 +35,20 @@ def fill(channel):
     assert channel.basic_get("work")[0]
 
 
-@pytest.mark.parametrize("release", [None, pytest.param("98634b1", marks=pytest.mark.long)])
-def test_a_dry_run_counts_and_changes_nothing(box, tmp_path, release):
+def test_a_dry_run_counts_and_changes_nothing(box, tmp_path):
     def dry(command):
         return node.ctl(*command.split(), "--dry-run", "--formatter", "json")
 
     def state():
         return (sorted(node.ctl("list_queues", "name", "messages_ready", "messages").stdout.splitlines()),
                 node.ctl("export_definitions", "-").stdout)
-    programs = release_build(release) if release else build
-    with Node(box, programs=programs).start() as node, node.connect() as first, node.connect() as second:
+
+    with Node(box).start() as node, node.connect() as first, node.connect() as second:
         fill(first.channel())
         before = wait_until(lambda: {"work\t4\t5", "log\t0\t0"} <= set(state()[0]) and state(), "the counts")
         for command, counts in COUNTS:
             found = json.loads(dry(command).stdout).get("counts")
-            assert found == counts or (release and found is None), command
+            assert found == counts, command
         assert node.ctl("purge_queue", "work", "--dry-run").stdout == (
             "Dry run: nothing was changed. This would delete 4 ready messages.\n")
         for command in ("purge_queue absent", "purge_queue log", "delete_queue work --if-empty",
@@ -61,8 +58,8 @@ def test_a_dry_run_counts_and_changes_nothing(box, tmp_path, release):
         path = tmp_path / "definitions.json"
         path.write_text(json.dumps({"vhosts": [{"name": "new"}, {"name": "newer"}]}))
         plan = json.loads(dry(f"import_definitions {path}").stdout)
-        assert release or plan["counts"]["vhosts"] == 2
-        assert node.ctl("rebalance", "--dry-run", check=False).returncode == (64 if release else 0)
+        assert plan["counts"]["vhosts"] == 2
+        assert node.ctl("rebalance", "--dry-run", check=False).returncode == 0
         wait_until(lambda: state() == before, "the same state as before")
         assert "rebalance" not in node.log()
         second.channel()

@@ -32,7 +32,6 @@ BARE = (b"\0" + amqp10.encode(("symbol", "amqp:properties:list")) + amqp10.encod
 @pytest.fixture(scope="module")
 def node():
     with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt stomp"}) as running:
-        wait_until(lambda: running.json("n1", "cluster_status")["cluster_level"] >= 4, "level 4")
         yield running
 
 

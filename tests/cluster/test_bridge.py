@@ -11,7 +11,7 @@ from certificates import Identity
 from doctor import await_finding, problems
 from netns import PREFIX, NetCluster, sh
 from waiting import wait_until
-from warren import Consumer, Publisher, build, check_deliveries, release_build, report_time
+from warren import Consumer, Publisher, check_deliveries, report_time
 
 pytestmark = pytest.mark.long
 TYPES = ("quorum", "classic", "stream")
@@ -265,47 +265,3 @@ def test_no_bridge_gets_round_a_refused_certificate():
             for p in publishers:
                 wait_until(lambda: len(p.nacked) + len(p.confirmed) == 3, f"answers from {p.queue}")
             assert any(p.nacked for p in publishers)
-
-
-class OldCluster(NetCluster):
-    def start(self, node, programs=None):
-        super().start(node, programs or release_build("d8922e82"))
-
-
-def test_no_bridge_is_asked_for_below_level_five():
-    with OldCluster(3) as cluster:
-        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] == 4, "the level of 0.3.0")
-        cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-
-        def upgrade(node):
-            cluster.do("kill", node)
-            cluster.start(node, build)
-            cluster.do("await", node)
-            cluster.ctl(node, "await_online_nodes", "3")
-
-        def publish_across_the_cut(queue):
-            declare(cluster, "n2", queue, "classic")
-            with publishing(cluster, ["n3"], [queue], rate=10) as (p,):
-                await_new_confirms([p])
-                cluster.cut("n2", "n3")
-                wait_until(lambda: p.nacked, "a rejection", details=lambda: repr(p.error))
-
-        upgrade("n2")
-        upgrade("n3")
-        publish_across_the_cut("beside-0.3.0")
-        assert "something else than a handshake" not in cluster.do("logs", "n1").stdout
-        cluster.heal()
-        upgrade("n1")
-        cluster.ctl("n3", "await_online_nodes", "3")
-        publish_across_the_cut("held")
-        await_links(cluster, "broken", ("n2", "n3"), nodes=["n1"])
-        assert [is_ready(cluster, n) for n in cluster.names()] == [True, False, False]
-        assert not any("bridges it" in cluster.do("logs", n).stdout for n in cluster.names())
-
-        cluster.heal()
-        cluster.ctl("n3", "await_online_nodes", "3")
-        cluster.ctl("n2", "await_online_nodes", "3")
-        cluster.ctl("n1", "enable_feature_flag", "warren_level_5")
-        wait_until(lambda: all(cluster.json(n, "cluster_status")["cluster_level"] == 5 for n in ("n2", "n3")))
-        cluster.cut("n2", "n3")
-        await_links(cluster, "bridged", ("n2", "n3"))

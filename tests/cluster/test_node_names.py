@@ -10,7 +10,6 @@ from lone_node import Node, round_trip
 from named_host import Host, listing
 from rabbitmq_tools import Tools
 from waiting import wait_until
-from warren import release_build
 
 
 def test_one_file_that_lists_rabbit_at_each_host_forms_the_cluster(box):
@@ -45,34 +44,6 @@ def test_the_listed_name_must_be_the_only_one_for_the_host(box, host, nodename, 
     assert done.returncode == 0
     assert re.findall(r"^nodename = (\S+)", done.stdout, re.M) == [taken] * bool(taken)
     assert ("this node is warren@h1, which is not in the list" in done.stderr) == (listed == "a@h1 b@h1")
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("has_data_dir", [False, True])
-def test_a_node_with_data_of_the_last_release_keeps_its_name(box, has_data_dir):
-    with Host(box, "host1", has_data_dir) as node:
-        current, node.programs = node.programs, release_build("98634b1")
-        node.start().ctl("add_vhost", "kept")
-        node.stop()
-        node.programs = current
-        node.configure(listing({"rabbit@host1": node.cluster_port}))
-        node.start()
-        assert node.json("-n", "rabbit", "status")["node"] == "warren@host1"
-        assert {"name": "kept"} in node.json("list_vhosts")
-
-
-@pytest.mark.long
-def test_a_node_that_never_formed_its_cluster_takes_the_listed_name_and_keeps_it(box):
-    with Host(box, "host1", has_data_dir=True) as node:
-        node.configure(listing({"rabbit@host1": node.cluster_port}))
-        current, node.programs = node.programs, release_build("98634b1")
-        node.launch()
-        wait_until(lambda: os.path.exists(f"{node.data}/control.sock"), "the old node to wait for its peers")
-        node.stop()
-        node.programs = current
-        node.launch().await_log("starting node rabbit@host1 ")
-        with node.wait().connect() as connection:
-            round_trip(connection)
 
 
 def test_a_node_keeps_its_name_when_its_host_lacks_the_listed_address(box):

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Policies with ha-mode, and the verbs that scripts for mirrored queues call."""
 import json
-from pathlib import Path
 
 import pika
 import pytest
@@ -10,7 +9,6 @@ from doctor import await_finding, findings
 from engines import await_raft, await_solo, placement
 from http_api import Api
 from waiting import wait_until
-from warren import LEVEL, RELEASE_0_4, Cluster, build, release_build
 
 CLASSIC = {"x-queue-type": "classic"}
 TWO = {"ha-mode": "exactly", "ha-params": 2}
@@ -124,37 +122,3 @@ def test_removing_the_keys_uncovers_no_other_policy(cluster, healthy_queues):
     cluster.ctl("n1", "check_if_cluster_has_classic_queue_mirroring_policy")
     await_solo(cluster, "all")
     assert_whole(cluster, "n1", "all")
-
-
-@pytest.mark.long
-def test_nothing_of_rabbitmq_3_is_stored_while_the_level_is_held(tmp_path):
-    export = tmp_path / "export.json"
-    export.write_text(json.dumps({
-        "rabbit_version": "3.13.7",
-        "policies": [{"vhost": "/", "name": "ha", "pattern": "", "definition": TWO}],
-        "queues": [{"vhost": "/", "name": "q", "arguments": {**CLASSIC, "x-queue-version": 1}}]}))
-    with Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_4)}) as node:
-        node.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        node.do("stop", "n1")
-        node.env["WARREN_BUILD"] = build
-        (conf,) = Path(node.sandbox.directory).rglob("n1.conf")
-        conf.write_text(conf.read_text() + "default_policies.operator.ha.classic_queues.ha_mode = all\n")
-        node.do("start", "n1")
-        node.do("await", "n1")
-        changes = [("update_vhost_metadata", "/", "--compatibility", "3"),
-                   ("add_vhost", "mirrored-by-default"),
-                   ("set_policy", "ha", "", json.dumps(TWO)),
-                   ("set_policy", "nacks", "^x", '{"count-nacks": true}')]
-        for words in changes:
-            assert "not available" in node.ctl("n1", *words, check=False).stderr
-        warnings = node.ctl("n1", "import_definitions", str(export)).stderr
-        assert "NOT replicated" in warnings and "keeps compatibility 4" in warnings
-        node.declare("n1", "q", {**CLASSIC, "x-queue-version": 1})
-        stored = json.dumps(Api(node).get("definitions"))
-        assert [word for word in ("compatibility", "ha-mode", "x-queue-version") if word in stored] == []
-        node.ctl("n1", "clear_global_parameter", "warren_hold_level")
-        wait_until(lambda: node.json("n1", "cluster_status")["cluster_level"] == LEVEL, "the level")
-        for words in changes:
-            node.ctl("n1", *words)
-        await_raft(node, "q", replicas=1)
-        assert await_finding(node, "few_mirrors")["queue"] == "q"

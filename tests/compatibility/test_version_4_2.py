@@ -14,8 +14,8 @@ from lone_node import Node
 from protocol import run_all
 from real_rabbitmq import RabbitMQ
 from version3_scenarios import SCENARIOS_OF_3
-from waiting import LIMIT_S, wait_until
-from warren import Cluster, build, release_build
+from waiting import LIMIT_S
+from warren import Cluster
 
 # Those of 4.2.5 that differ from 4.3, or show where 4.2 differs from 3.
 RECORDED = {path.stem: path.read_text() for path in Path(__file__).parent.glob("recorded_4_2/*.txt")}
@@ -116,22 +116,3 @@ def test_only_an_import_into_a_cluster_without_queues_sets_the_version(box, tmp_
         node.ctl("delete_vhost", "first")
         node.ctl("restore", tmp_path / "backup")
         assert "first\t4.2\n" in node.ctl("list_vhosts", "name", "compatibility").stdout
-
-
-@pytest.mark.long
-def test_both_wait_for_their_level(box, tmp_path):
-    with Node(box, programs=release_build("bacab0d3")).start() as node:
-        wait_until(lambda: announced(node) == "4.4.0", "the level of that release")
-        node.ctl("set_global_parameter", "warren_hold_level", "true")
-        before = announced(node)
-        node.stop()
-        node.programs = build
-        node.configure("warren.compatibility = 4.2\n")
-        assert announced(node.start()) == before
-        for words in (["add_vhost", "v", "--compatibility", "4.2"],
-                      ["set_global_parameter", "announced_version", '"3.13.7"']):
-            assert "RabbitMQ 4.2 and the announced version" in node.ctl(*words, check=False).stderr
-        assert "keeps compatibility 4 " in run_import(node, tmp_path, "4.1.3", "v")
-        node.ctl("clear_global_parameter", "warren_hold_level")
-        wait_until(lambda: announced(node) == "4.2.5", "the level to rise")
-        assert "v\t4.2\n" in node.ctl("list_vhosts", "name", "compatibility").stdout

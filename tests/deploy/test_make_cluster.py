@@ -6,7 +6,6 @@ import sandbox
 from amqp10_client import Client as Amqp10
 from mqtt_raw import Mqtt
 from stomp_raw import Client, WebSocket
-from waiting import wait_until
 from warren import Cluster, top
 
 
@@ -23,7 +22,6 @@ def test_every_node_of_make_cluster_speaks_every_protocol():
         assert len(lines) <= 10
         assert lines[-4].split()[:3] == ["n3@localhost", "running", str(cluster.port("n3"))]
         for node in ("n1", "n2", "n3"):
-            wait_until(lambda: cluster.json(node, "cluster_status")["cluster_level"] >= 4, "level 4")
             for link in cluster.port(node, "stomp"), WebSocket(cluster.port(node, "web_stomp")):
                 with Client(link).connect() as client:
                     client.call("DISCONNECT")

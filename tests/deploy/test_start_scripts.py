@@ -10,7 +10,7 @@ from containers import Container, Image, Mount
 from netns import PREFIX, hosts
 
 PID_FILE = "/var/lib/rabbitmq/mnesia/rabbit@mq.pid"
-AS_BEFORE = {"WARREN_RABBITMQ_NAMES": ""}  # The names that the image had up to 0.7.0.
+OWN_NAMES = {"WARREN_RABBITMQ_NAMES": ""}  # A new node is warren@HOST, as in the default image.
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +52,7 @@ def test_a_new_node_is_called_rabbit_and_commands_take_either_form(container):
 @pytest.mark.parametrize("folder, env", [("/var/lib/rabbitmq", {}), ("/var/lib/warren", {}),
                                          ("/var/lib/warren", {"WARREN_DATA_DIR": "/var/lib/warren/data"})])
 def test_a_node_with_data_keeps_its_name_and_scripts_find_it_as_rabbit(container, folder, env):
-    with container(folder=folder, env=env | AS_BEFORE) as mq:
+    with container(folder=folder, env=env | OWN_NAMES) as mq:
         fill(mq.await_line(), "q")
     with container(folder=folder, env=env) as mq:
         ctl(mq, "wait", PID_FILE, "--timeout", "60")
@@ -116,7 +116,7 @@ def test_a_read_only_container_does_without_the_pid_file(image, tmp_path):
         assert "pid file" not in mq.await_line().output()
 
 
-@pytest.mark.parametrize("env", [{}, AS_BEFORE | {"WARREN_DATA_DIR": "/var/lib/rabbitmq/data"}])
+@pytest.mark.parametrize("env", [{}, OWN_NAMES | {"WARREN_DATA_DIR": "/var/lib/rabbitmq/data"}])
 def test_whoever_has_the_secret_moves_a_node_in_and_out_of_a_cluster(container, tmp_path, env):
     names = tmp_path / "hosts"
     names.write_text("127.0.0.1 localhost\n" + "".join(f"10.77.0.{i} mq{i}\n" for i in (1, 2, 3)))

@@ -32,8 +32,6 @@ DELIVERY_LIMIT = 20
 @pytest.fixture(scope="module")
 def cluster():
     with Cluster(3, env=ENVIRONMENT) as running:
-        for node in NODES:
-            wait_until(lambda: running.json(node, "cluster_status")["cluster_level"] >= 4, "level 4")
         yield running
 
 

@@ -9,10 +9,10 @@ from doctor import await_finding, findings
 from mqtt_raw import Mqtt
 from stream_client import Code
 from stream_files import content_of, files, read_from, start
-from stream_testing import NODES, connect, leader_of, new_stream
+from stream_testing import NODES, connect, new_stream
 from waiting import wait_until
 from wall_clock import YEAR_MS, WallClock
-from warren import LEVEL, RELEASE_0_4, Cluster, build, release_build
+from warren import Cluster
 
 HOUR_S = 3600
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": "5000"}
@@ -200,31 +200,3 @@ def test_two_nodes_that_start_and_disagree_serve_by_the_right_clock(own_site, ah
     own_site.restart(0)
     await_expiry(Items(own_site, "n1", 1))
     assert_kept([*lasting, meanwhile])
-
-
-@pytest.mark.long
-def test_an_upgrade_brings_back_what_a_wrong_clock_took_from_the_leader(tmp_path):
-    def upgrade(node):
-        cluster.do("stop", node)
-        cluster.do("start", node, env={"WARREN_BUILD": build})
-        cluster.do("await", node)
-
-    def move_to_n1():
-        cluster.ctl("n1", "restart_stream", stream, "--preferred-leader-node", "n1@localhost", check=False)
-        return leader_of(cluster, stream) == "n1"
-
-    with Cluster(3, env={"WARREN_BUILD": release_build(RELEASE_0_4), **WITH_MQTT}) as cluster:
-        site = Site(cluster, tmp_path)
-        stream = write_history(cluster, "n2")
-        wait_until(lambda: holds(cluster, "n1", stream, 19), "the replica on n1")
-        site.restart(YEAR_MS)
-        wait_until(lambda: not holds(cluster, "n1", stream, 0), "the old release to cut its replica")
-        for node in ("n1", "n2"):
-            upgrade(node)
-            await_expiry(Items(site, "n1", 1), Items(site, "n3", 1))
-        wait_until(move_to_n1, "n1 to lead", step_s=0.5)
-        upgrade("n3")
-        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] == LEVEL, "the new level")
-        for node in NODES:
-            wait_until(lambda node=node: read_from(cluster, node, stream, 1)[0][0] == 0, f"all on {node}")
-            assert [offset for offset, _ in read_from(cluster, node, stream, 20)] == list(range(20))

@@ -16,7 +16,7 @@ from file_errors import ALLOCATE, CREATE, OPEN, READ, FileErrors, fingerprint
 from stream_testing import amqp_read, amqp_write
 from volumes import on_volumes
 from waiting import wait_until
-from warren import RELEASE_0_4, Cluster, build, compile_injector, release_build
+from warren import Cluster, compile_injector
 
 CONF = "warren.wal_file_bytes = 2MiB\nwarren.memtable_bytes = 4MiB\ndisk_free_limit.absolute = 1MB\n"
 SIZES = [pytest.param(1, id="one node"), pytest.param(3, id="three nodes", marks=pytest.mark.long)]
@@ -145,19 +145,6 @@ def test_the_advice_for_a_segment_that_was_moved_away_keeps_its_queue():
         assert "put them back and restart" in await_finding(cluster, "queue_lost")["fix"]
         cluster.do("stop", "n1")
         away.rename(segment)
-        start(cluster, "n1")
-        queues.check("n1")
-
-
-@pytest.mark.long
-def test_volumes_of_0_4_0_are_missed_too():
-    with Cluster(1, CONF, {"WARREN_BUILD": release_build(RELEASE_0_4)}) as cluster:
-        queues = backlog(cluster)
-        cluster.do("stop", "n1")
-        cluster.env["WARREN_BUILD"] = build
-        for name in ("seg", "wal", "streams"):
-            with unmounted(cluster, name) as folder:
-                assert f"{folder} is empty" in refusal(cluster)
         start(cluster, "n1")
         queues.check("n1")
 

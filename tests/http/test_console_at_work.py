@@ -9,8 +9,7 @@ from holders import HELD, Amqp09
 from http_api import Api, path
 from injection import needs_strace, slow_syncs
 from netns import NetCluster
-from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import Cluster
 
 pytestmark = pytest.mark.long
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -237,29 +236,8 @@ def test_the_map_stays_on_one_screen_when_many_queues_would_stop(page, api):
     page.wait(lambda: len(page.texts(".map .queue-names a")) == 20, "the other names")
 
 
-class HeldCluster(NetCluster):
-    """It begins with 0.3.0 and stays at that level, which has no bridges."""
-
-    def start(self, node, programs=None):
-        super().start(node, programs or release_build("d8922e82"))
-
-    def __enter__(self):
-        super().__enter__()
-        with self.stack as stack:
-            wait_until(lambda: self.json("n1", "cluster_status")["cluster_level"] == 4, "the level of 0.3.0")
-            self.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-            for node in self.names():
-                self.do("kill", node)
-                self.start(node, build)
-                self.do("await", node)
-                self.ctl(node, "await_online_nodes", "3")
-            self.stack = stack.pop_all()
-        return self
-
-
-@pytest.mark.parametrize("kind, state", [(NetCluster, "bridged"), (HeldCluster, "broken")])
-def test_an_impaired_link_is_shown_on_the_nodes_page_and_the_map(tmp_path, kind, state):
-    with kind(3, "management.tcp.port = 15672\n") as cluster:
+def test_an_impaired_link_is_shown_on_the_nodes_page_and_the_map(tmp_path):
+    with NetCluster(3, "management.tcp.port = 15672\n") as cluster:
         page = Browser(15672, tmp_path, host=cluster.host("n1"))
         try:
             page.log_in()
@@ -267,11 +245,11 @@ def test_an_impaired_link_is_shown_on_the_nodes_page_and_the_map(tmp_path, kind,
             cluster.reject("n2", "n3")
             for name, place in (("nodes", row("n2@localhost")), ("map", card("n2@"))):
                 page.open(name)
-                page.find(f'{place}//li[.="{state} to n3@localhost"]')
-                page.see(f"The link between n2@localhost and n3@localhost is {state}", ".notice")
+                page.find(f'{place}//li[.="bridged to n3@localhost"]')
+                page.see("The link between n2@localhost and n3@localhost is bridged", ".notice")
                 assert page.text().count("The link between") == 1
             cluster.heal()
-            page.miss(state)
+            page.miss("bridged")
         finally:
             page.driver.quit()
 

@@ -20,9 +20,8 @@ from waiting import wait_until
 
 COMMAND_LIMIT_S = 900
 PORTS = {"amqp": 5672, "stream": 5552, "http": 15672, "prometheus": 15692, "mqtt": 1883, "stomp": 61613}
-# The package of 0.7.0 depends on librabbitmq4, and a test upgrades from it.
 PACKAGES = ("linux-image-cloud-amd64 systemd-sysv dbus udev iproute2 procps python3 curl logrotate "
-            "rabbitmq-server librabbitmq4")
+            "rabbitmq-server")
 FILES = {
     "etc/hostname": "guest\n",
     "etc/hosts": "127.0.0.1 localhost guest\n",

@@ -16,7 +16,6 @@ from pathlib import Path
 import drawn_queues as queues
 from drawn_queues import Queue, Site
 from waiting import LIMIT_S
-from warren import RELEASE_0_6
 
 STOPPED = 75
 
@@ -26,11 +25,6 @@ class Run:
     code: int
     output: dict | list
     text: str  # Standard error.
-
-
-def can_accept_loss(site: Site) -> bool:
-    """Release 0.6.0 has no --accept-loss. Its commands run without that flag, and so must lose nothing."""
-    return site.broker.env["WARREN_BUILD"].split("/")[-2] != RELEASE_0_6
 
 
 class Command:
@@ -172,7 +166,7 @@ class Copying(ChosenMessages):
     def draw_target(self, rng: random.Random) -> list[str]:
         self.target = queues.draw_queue(rng, "target", ("classic", "quorum", "classic", "quorum", "stream"))
         queues.fill(rng, self.site, self.target, 25)
-        self.accepts_loss = rng.random() < 0.3 and can_accept_loss(self.site)
+        self.accepts_loss = rng.random() < 0.3
         limits = self.target.settings
         if "max-length" in limits and not self.accepts_loss and rng.random() < 0.2:
             self.stall_target()

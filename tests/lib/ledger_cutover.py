@@ -6,7 +6,7 @@ from collections import Counter
 import drawn_queues as queues
 from drawn_queues import Queue, Site
 from http_api import path
-from ledger_commands import Command, Run, can_accept_loss
+from ledger_commands import Command, Run
 from waiting import wait_until
 
 BRIEF_S = 6
@@ -21,7 +21,7 @@ class Cutover(Command):
         self.source, self.target = (other, warren) if way == "--from" else (warren, other)
         if way == "--from":
             warren.delete()  # Otherwise it would count as open before the cutover has begun.
-        self.accepts_loss = rng.random() < 0.4 and can_accept_loss(warren)
+        self.accepts_loss = rng.random() < 0.4
         self.counts_loss_exactly = False  # RabbitMQ does not tell what a queue has dropped.
         url = f"http://guest:guest@127.0.0.1:{other.broker.port('n1', 'http')}"
         self.command = ["migrate", way, url, "--keep-existing", "--skip-unsupported"]

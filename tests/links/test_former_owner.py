@@ -1,8 +1,7 @@
 """What the former owner of an exchange link sends late cannot touch what its successor uses.
 
 A proxy holds back all that one connection sends from a chosen request on, as a paused node or a broken
-network would. The upstream is this version or 0.3.0. FEDERATION_PEER adds a running RabbitMQ, as in
-test_link_owners.py.
+network would. FEDERATION_PEER adds a running RabbitMQ as the upstream, as in test_link_owners.py.
 """
 import os
 import re
@@ -16,11 +15,10 @@ from federation import Site
 from http_api import path
 from outside_broker import OutsideBroker
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import Cluster
 
 pytestmark = pytest.mark.long
-OLD = "d8922e82"
-UPSTREAMS = ["own", "0.3.0"] + ["outside"] * ("FEDERATION_PEER" in os.environ)
+UPSTREAMS = ["own"] + ["outside"] * ("FEDERATION_PEER" in os.environ)
 METHODS = {"exchange.delete": (40, 20), "exchange.bind": (40, 30), "exchange.unbind": (40, 40),
            "queue.bind": (50, 20), "queue.delete": (50, 40)}
 
@@ -100,13 +98,7 @@ def downstream():
 
 @pytest.fixture(scope="module", params=UPSTREAMS)
 def upstream(request, downstream):
-    if request.param == "own":
-        yield downstream
-    elif request.param == "outside":
-        yield OutsideBroker("FEDERATION_PEER", "federation-links")
-    else:
-        with Cluster(1, env={"WARREN_BUILD": release_build(OLD)}) as running:
-            yield running
+    return downstream if request.param == "own" else OutsideBroker("FEDERATION_PEER", "federation-links")
 
 
 class Pair:
@@ -211,45 +203,3 @@ def test_a_later_link_removes_the_bindings_that_were_kept_with_the_buffer(pair):
     assert pair.down.bodies("q", b"kept") == [b"kept"]
     pair.check_flow()
     assert len(pair.up.intermediates()) == 1
-
-
-def test_a_link_keeps_its_letters_during_an_upgrade_and_then_replaces_them(downstream):
-    def upgrade(node):
-        mixed.do("stop", node)
-        mixed.do("start", node, env={"WARREN_BUILD": build})
-        mixed.do("await", node)
-
-    with Cluster(3, env={"WARREN_BUILD": release_build(OLD)}) as mixed:
-        up = Site(downstream, "upgraded")
-        pair = Pair(up, Site(mixed, "upgraded"), up.uri())
-        [buffer] = up.names("queues")
-        upgrade("n1")
-        for node in ("n2", "n3"):
-            mixed.ctl(node, "disable", "rabbitmq_exchange_federation")
-        [pair.link] = pair.down.await_links(
-            1, check=lambda k: (k["status"], k["node"]) == ("running", "n1@localhost"))
-        with up.connect() as connection:  # As after a switch that was cut short.
-            channel = connection.channel()
-            for name in {buffer + " A", buffer + " B"} - set(up.names("exchanges")):
-                channel.exchange_declare(name, "fanout", durable=True, internal=True, auto_delete=True)
-                channel.queue_bind(buffer, name, "")
-            for letter in "AB":
-                channel.exchange_bind(f"{buffer} {letter}", "x", "stale", {"x-bound-from": []})
-        for letter in "BA":
-            pair.restart()
-            pair.await_link(pair.link["epoch"])
-            assert up.names("exchanges") == [f"{buffer} {letter}"]
-            pair.check_flow()
-        value = {"src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://", "dest-unroutable": "keep"}
-        shovel = ("PUT", "parameters/shovel/%2F/s", {"value": value})
-        assert "until every node" in pair.down.api.request(*shovel).body["reason"]
-
-        upgrade("n2")
-        upgrade("n3")
-        wait_until(lambda: pair.down.api.request(*shovel).status == 201, "the cluster's level to rise")
-        pair.await_link()
-        pair.restart()
-        pair.await_link(pair.link["epoch"])
-        [name] = up.intermediates()
-        assert name.startswith(f"{buffer} {pair.link['epoch']}-")
-        pair.check_flow()

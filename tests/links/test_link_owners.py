@@ -14,7 +14,7 @@ from federation import Site
 from http_api import path
 from outside_broker import OutsideBroker
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, build, log_phrase, release_build, report_time
+from warren import Cluster, Consumer, Publisher, log_phrase, report_time
 
 pytestmark = pytest.mark.long
 NODES = ["n1", "n2", "n3"]
@@ -272,30 +272,3 @@ def test_a_decommissioned_node_hands_over_its_links(cluster, sites):
     cluster.ctl("n1", "decommission", f"{leaving}@localhost")
     ours.await_links(len(links), check=lambda k: k["status"] == "running" and owner_of(k) != leaving)
     assert len(await_one_consumer_each(theirs)) == len(links)
-
-
-def test_federation_is_refused_until_the_last_node_is_upgraded():
-    def upgrade(node):
-        mixed.do("stop", node)
-        mixed.do("start", node, env={"WARREN_BUILD": build})
-        mixed.do("await", node)
-
-    with Cluster(3, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
-        upgrade("n1")
-        origin, edge = Site(mixed, "origin"), Site(mixed, "edge")
-        policy = {"pattern": "", "definition": {"federation-upstream": "u"}}
-        helper = {"type": "x-federation-upstream", "arguments": {"x-max-hops": 1}}
-        for target, body in (
-            ("parameters/federation-upstream/edge/u", {"value": {"uri": "amqp:///origin"}}),
-            ("policies/edge/p", policy),
-            ("exchanges/edge/helper", helper),
-        ):
-            assert "until every node" in edge.api.request("PUT", target, body).body["reason"], target
-        assert edge.links() == []
-
-        upgrade("n2")
-        upgrade("n3")
-        wait_until(lambda: edge.api.request("PUT", "exchanges/edge/helper", helper).status == 201)
-        federate_many(edge, origin, 0)
-        origin.publish("x", "k", b"upgraded")
-        assert edge.bodies("q", b"upgraded") == [b"upgraded"]

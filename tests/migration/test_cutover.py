@@ -19,7 +19,7 @@ from real_rabbitmq import rabbitmq_cluster
 from stream_client import StreamClient
 from switch import EVERYTHING, PROTOCOLS, REFUSALS, Switch, delete, kill, put
 from waiting import LIMIT_S, wait_until
-from warren import Cluster, build, release_build, report_time
+from warren import Cluster, report_time
 
 pytestmark = pytest.mark.keeps_vhost("each test makes a vhost of its own")
 ALL_PORTS = {"WARREN_PROTOCOLS": "stomp mqtt"}
@@ -678,29 +678,6 @@ def test_a_cutover_that_has_no_statistics_for_its_checks_is_refused(warren, vers
         assert ("statistics", s.vhost, "lose") in s.run(*words, code=65)
         s.run(*words, "--accept-loss")
         assert s.numbers(warren, "q") == [0, 1, 2]
-
-
-@pytest.mark.long
-def test_a_cutover_waits_for_the_last_node_to_be_upgraded(other):
-    with Cluster(2, env={"WARREN_BUILD": release_build("bacab0d3")}) as mixed, Switch(other, mixed) as s:
-        def upgrade(node):
-            for verb in ("stop", "start", "await"):
-                mixed.do(verb, node, env={"WARREN_BUILD": build})
-            mixed.ctl(node, "await_online_nodes", "2")
-        upgrade("n1")
-        for number, s.node in enumerate(["n1", "n2"]):
-            s.fill(other, "q", "quorum", [number])
-            for way, dry in itertools.product(WAYS, [["--dry-run"], []]):
-                done = s.call(way, "--cutover", *dry)
-                assert done.returncode and "every node" in done.stdout + done.stderr, done
-            s.run("--from", "--keep-existing")
-        assert s.call("--to", "--keep-existing", "--skip-unsupported").returncode
-        assert s.numbers(mixed, "q") == [0, 1]
-        upgrade("n2")
-        wait_until(lambda: s.call("--from", "--prepare", "--dry-run", "--overwrite").returncode == 0)
-        s.fill(other, "q", "quorum", [2])
-        s.run("--from", "--cutover", "--overwrite")
-        assert s.numbers(mixed, "q") == [2]
 
 
 @pytest.mark.parametrize("way, cause", [

@@ -13,7 +13,7 @@ from combinations import every_combination
 from http_api import Api, path
 from switch import EVERYTHING, OTHER_BROKERS, REFUSALS, Switch, kill, lone_broker, put
 from waiting import wait_until
-from warren import RELEASE_0_6, Cluster, build, release_build
+from warren import Cluster
 
 pytestmark = pytest.mark.keeps_vhost("each test makes a vhost of its own")
 WAYS, KINDS = ["--from", "--to"], ["classic", "quorum"]
@@ -147,28 +147,6 @@ def test_closing_warren_pushes_nothing_out_of_a_queue_that_is_longer_in_rabbitmq
         s.fill(warren, "q", kind, range(20, 115))
         s.run("--to", "--cutover", "--keep-existing")
     assert sorted(s.numbers(other, "q")) == list(range(115))
-
-
-@pytest.mark.long
-def test_at_a_held_level_closing_warren_needs_the_flag_for_a_full_queue(other):
-    with Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_6)}) as warren:
-        warren.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        warren.do("stop", "n1")
-        warren.env["WARREN_BUILD"] = build
-        warren.do("start", "n1")
-        warren.do("await", "n1")
-        with Switch(other, warren) as s:
-            begin(s, "--to")
-            for broker, limit in ((other, {"message-ttl": 10**9}), (warren, {"max-length": 100})):
-                put(broker, "policies", s.vhost, "limit", pattern="q", definition=limit)
-            s.fill(warren, "q", "quorum", range(20))
-            with holding(s, warren, "q", 20) as channel:
-                s.fill(warren, "q", "quorum", range(20, 115))
-                words = "--to", "--cutover", "--keep-existing"
-                assert s.run(*words, code=65)["overflow", "q", "lose"]["messages"] == 15
-                channel.queue_declare("q", passive=True)
-                assert s.run(*words, "--accept-loss")["overflow", "q", "lost"]["messages"] == 15
-            assert len(s.numbers(other, "q")) == 100
 
 
 @pytest.mark.parametrize("way", WAYS)

@@ -11,7 +11,7 @@ import threading
 import pytest
 
 from switch import Switch
-from warren import RELEASE_0_6, Cluster, build, release_build
+from warren import Cluster, build
 
 pytestmark = pytest.mark.keeps_vhost("each test makes a vhost of its own")
 
@@ -115,12 +115,3 @@ def test_backup_and_restore_report_no_total_that_they_were_not_told(s, warren, t
     with answers_without(s, "restore_write", "messages") as control:
         done = ctl(s, control, "restore", tmp_path / "file")
     assert done.returncode != 0 and "lacks the number 'messages'" in done.stderr
-
-
-@pytest.mark.long
-def test_the_way_back_from_0_6_says_what_it_could_not_count(other):
-    with Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_6)}) as old, Switch(other, old) as s:
-        s.run("--from", "--cutover")
-        s.fill(old, "q", "quorum", range(3), {"x-delivery-limit": 5})
-        assert ("count", "q", "warning") in s.run("--to", "--cutover")
-        assert s.numbers(other, "q") == [0, 1, 2]

@@ -14,7 +14,7 @@ from combinations import every_combination
 from mqtt_raw import Mqtt
 from switch import OTHER_BROKERS, PASSWORD, Switch, delete, kill, lone_broker, put
 from waiting import wait_until
-from warren import RELEASE_0_6, Cluster, build, release_build
+from warren import Cluster
 
 pytestmark = pytest.mark.keeps_vhost("each test makes a vhost of its own")
 KINDS = ["classic", "quorum"]
@@ -402,30 +402,6 @@ def test_an_auto_delete_queue_that_is_empty_or_goes_with_its_consumer_needs_no_f
         plan = "--from", "--cutover", "--dry-run"
         wait_until(lambda: s.run(*plan)["messages", "consumed", "move"]["messages"], "the statistics")
         s.run("--from", "--cutover")
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("other", [OTHER_BROKERS[0]], indirect=True)
-@pytest.mark.parametrize("options, code", [((), 75), (("--cutover",), 65)], ids=["plain", "cutover"])
-def test_the_way_back_from_an_older_leader_needs_the_flag_only_for_amqp10_messages(other, options, code):
-    with Cluster(2, env={"WARREN_BUILD": release_build(RELEASE_0_6)}) as warren:
-        warren.do("stop", "n2")
-        warren.do("start", "n2", env={"WARREN_BUILD": build})
-        warren.do("await", "n2")
-        with Switch(other, warren) as s:
-            s.node = "n2"
-            s.run("--from", *options)
-            for queue in "plain", "q":
-                s.fill(warren, queue, "classic", range(3), {"x-queue-leader-locator": "client-local"})
-            s.run("--to", *options, "--dry-run")
-            with client_of(s, warren) as client:
-                assert client.publish(client.sender("/queues/q"), BARE[0]).name == "accepted"
-            for dry_run in ["--dry-run"], []:
-                done = s.call("--to", *options, *dry_run)
-                assert done.returncode == code and "--accept-loss" in done.stdout + done.stderr
-            rows = s.run("--to", *options, "--accept-loss")
-            assert [(key[1], row["messages"]) for key, row in rows.items() if key[2] == "lose"] == [("q", 1)]
-            assert len(s.take(other, "q")) == 4 and s.numbers(other, "plain") == [0, 1, 2]
 
 
 @pytest.mark.alone

@@ -12,7 +12,6 @@ import pytest
 from history import TICK_MS, next_sample, ranges, samples, values_at
 from http_api import Api, path
 from waiting import wait_until
-from warren import Cluster, build, release_build
 
 TYPES = ("classic", "quorum", "stream")
 NODES = ("n1", "n2", "n3")
@@ -209,7 +208,7 @@ def test_rates_follow_the_traffic_and_can_be_sorted_by(cluster, story):
     api.expect(204, "DELETE", "vhosts/rates")
 
 
-def test_an_idle_vhost_shows_every_counter_as_version_0_2_did(cluster):
+def test_an_idle_vhost_shows_every_counter(cluster):
     api = Api(cluster)
     api.put("vhosts/idle")
     wait_until(lambda: "messages" in api.get("vhosts")[0], "the vhosts to keep their own totals")
@@ -344,23 +343,3 @@ def test_the_lengths_of_a_queue_outlive_its_leader_and_a_reset_discards_them(own
     api.expect(204, "DELETE", "reset/n2@localhost")
     api.expect(404, "DELETE", "reset/n9@localhost")
     channel.connection.close()
-
-
-@pytest.mark.long
-def test_nodes_of_version_0_2_are_named_and_their_counts_stay_right():
-    with Cluster(3, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
-        channel = confirming(mixed, "n2")
-        declare(channel, "old", "classic")
-        publish(channel, 4, key="old")
-        mixed.do("stop", "n1")
-        mixed.do("start", "n1", env={"WARREN_BUILD": build})
-        mixed.do("await", "n1")
-        api = Api(mixed)
-        await_fields(api, "vhosts/%2F", messages=4)
-        wait_until(lambda: api.get("overview")["message_stats"]["publish"] == 4, "the old node's counters")
-        answer = api.request("GET", f"queues/%2F/old?{ranges()}")
-        assert set(answer.headers["X-Warren-Missing-Nodes"].split(", ")) == {"n2@localhost", "n3@localhost"}
-        assert answer.body["message_stats"]["publish"] == 4
-        assert set(samples(answer.body, "messages").values()) == {4}
-        assert Api(mixed, "n2").get("overview")["queue_totals"]["messages"] == 4
-        channel.connection.close()

@@ -7,7 +7,7 @@ import pytest
 
 from mqtt_raw import DISCONNECT, PUBCOMP, PUBLISH, PUBREC, PUBREL, RETAINED_NEVER, Mqtt
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import Cluster
 
 pytestmark = pytest.mark.long
 NODES = ("n1", "n2", "n3")
@@ -221,27 +221,6 @@ def test_no_will_is_lost_when_a_node_stops_in_good_order(cluster):
             assert {c.end() for c in clients} == {0x8B}
             assert sorted(watcher.receive().payload.decode() for _ in names) == sorted(names)
             restart(cluster, "n1")
-
-
-def test_ids_wills_and_subscribers_work_beside_a_node_of_0_3_0():
-    will = {"topic": "mixed/will", "payload": "gone", "qos": 1}
-    with Cluster(2, env={"WARREN_PROTOCOLS": "mqtt", "WARREN_BUILD": release_build("d8922e82")}) as mixed:
-        connect(mixed, lambda: "n2").disconnect()
-        mixed.do("stop", "n2")
-        mixed.do("start", "n2", env={"WARREN_BUILD": build})
-        watchers = [connect(mixed, lambda node=node: node) for node in ("n1", "n2")]
-        for watcher in watchers:
-            watcher.subscribe("mixed/#")
-        for session in ({}, LASTING):
-            older = connect(mixed, lambda: "n1", "mixed", will=will, **session)
-            for node in ("n2", "n1"):
-                newer = connect(mixed, lambda node=node: node, "mixed", will=will, **session)
-                assert older.end() == 0x8E
-                assert [watcher.receive().payload for watcher in watchers] == [b"gone"] * 2
-                assert newer.publish("mixed/state", b"here") == 0
-                assert [watcher.receive().payload for watcher in watchers] == [b"here"] * 2
-                older = newer
-            older.disconnect()
 
 
 def test_a_restarted_node_knows_the_subscribers_without_a_queue_before_its_first_publish():

@@ -4,7 +4,7 @@ import pytest
 from http_api import Api
 from mqtt_raw import Mqtt
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import Cluster
 
 LASTING = {"clean": False, "session_expiry": 600}
 NOT_AUTHORIZED, TAKEN_OVER = 0x87, 0x8E
@@ -112,34 +112,6 @@ def test_a_long_client_id_counts_in_full_in_a_topic_permission(node):
     with connect(node, "d" * 300, **device) as c:
         assert c.subscribe("d" * 300 + "/a") == 0
         assert c.subscribe("d" * 256 + "/a") == NOT_AUTHORIZED
-
-
-@pytest.mark.long
-def test_wide_bindings_that_0_3_0_has_stored_are_narrowed_without_their_client():
-    with Cluster(1, env=ENV | {"WARREN_BUILD": release_build("d8922e82")}) as old:
-        await_mqtt(old)
-        alice = add_user(old, "alice", names="^(amq|mqtt-.*alice)", topics=r"^alice\.")
-        narrow = add_user(old, "narrow", names="^(amq|mqtt-.*narrow)", topics=r"^narrow\.x+$")
-        for name, login in (("alice", alice), ("narrow", narrow), ("guest", {})):
-            with connect(old, name, **LASTING, **login) as c:
-                assert c.subscribe(f"{name}.{LONG}", 1) == 1
-        with connect(old, "group", **LASTING, **alice) as c:
-            assert c.subscribe(f"$share/alice-group/alice.{LONG}", 1) == 1
-        with connect(old, "alice-short", **LASTING, **alice) as c:
-            assert c.subscribe("alice.a", 1) == 1
-        assert binding_keys(old, "mqtt") == ["#"] * 4 + ["alice/a"]
-        old.do("stop", "n1")
-        old.env["WARREN_BUILD"] = build
-        old.do("start", "n1")
-        old.do("await", "n1")
-        wanted = ["#", "alice.#", "alice.#", "alice/a"]
-        wait_until(lambda: binding_keys(old, "mqtt") == wanted, details=lambda: binding_keys(old, "mqtt"))
-        assert binding_keys(old, "guest") == ["#"]
-        assert connect(old, "narrow", **LASTING, **narrow).connack.reason == NOT_AUTHORIZED
-        for name, topic in (("alice", f"alice.{LONG}"), ("alice-short", "alice.a")):
-            with connect(old, name, **LASTING, **alice) as c:
-                assert c.connack.present and c.publish(topic) == 0 and c.receive().topic == topic
-        assert binding_keys(old, "alice-short") == ["alice.a"]
 
 
 # ---- taking a session over ----

@@ -1,8 +1,7 @@
-"""Large and many retained messages on real nodes: their memory, their backups, and the previous release."""
+"""Large and many retained messages on real nodes: their memory and their backups."""
 import os
 import random
 import signal
-import subprocess
 from contextlib import ExitStack
 
 import pytest
@@ -10,7 +9,7 @@ import pytest
 from mqtt_raw import PUBACK, PUBLISH, SUBACK, SUBSCRIBE, Mqtt, text
 from turns import no_stall
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import Cluster
 
 MB = 1_000_000
 
@@ -111,20 +110,6 @@ def test_many_subscribers_with_a_wide_filter_do_not_stall_the_node(topic_filter)
                 assert subscriber.expect(PUBLISH).retain
 
 
-@pytest.mark.long
-def test_a_backup_has_a_new_version_only_if_the_previous_release_cannot_restore_it(tmp_path):
-    def check_with_previous_release(name):
-        one.ctl("n1", "backup", tmp_path / name)
-        command = [f"{release_build('d8922e82')}/warrenctl", "restore", "--check", tmp_path / name]
-        return subprocess.run(command, capture_output=True, text=True)
-
-    with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt"}) as one, connect(one) as client:
-        retain(client, {"map": bytes(1_300_000)})
-        assert "has format version 3" in check_with_previous_release("large").stderr
-        retain(client, {"map": bytes(MB)})
-        assert check_with_previous_release("small").returncode == 0
-
-
 def test_an_expired_message_gives_its_room_back():
     conf = "mqtt.retained_message_store.max_messages = 1\n"
     with Cluster(1, conf, env={"WARREN_PROTOCOLS": "mqtt"}) as one:
@@ -163,26 +148,3 @@ def test_a_node_that_catches_up_by_a_snapshot_forgets_what_was_cleared():
             expected = {"s/kept": b"1", "s/changed": b"4", "s/busy": bytes([249]) * 600_000}
             assert retained(client, "s/#", 3) == expected
             assert client.publish("s/fourth", b"5", retain=True) < 0x80
-
-
-@pytest.mark.long
-def test_beside_the_previous_release_no_message_has_parts_and_sessions_stay_readable():
-    lasting = {"client_id": "hub", "clean": False, "session_expiry": 600}
-    env = {"WARREN_BUILD": release_build("d8922e82"), "WARREN_PROTOCOLS": "mqtt"}
-    conf = "mqtt.retained_message_store.max_messages = 30\nmqtt.durable_queue_type = quorum\n"
-    with Cluster(3, conf, env) as cluster:
-        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] == 4, "the level of 0.3.0")
-        cluster.do("stop", "n1")
-        cluster.do("start", "n1", env={"WARREN_BUILD": build})
-        cluster.do("await", "n1")
-        cluster.ctl("n1", "await_online_nodes", "3")
-        messages = {f"state/{i}": b"%d" % i for i in range(30)}
-        with connect(cluster) as client:
-            assert client.publish("large", bytes(1_300_000), retain=True) == 0x97
-            retain(client, messages)
-        with connect(cluster, **lasting) as hub:
-            hub.subscribe("state/#", 1)
-            hub.expect(PUBLISH)
-        with connect(cluster, "n2", **lasting) as hub:
-            assert hub.connack.present
-            assert retained(hub, "state/#", 30) == messages

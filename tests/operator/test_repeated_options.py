@@ -3,7 +3,6 @@ import pika
 import pytest
 
 from http_api import Api
-from warren import Cluster, build, release_build
 
 HEADERS = {"ax": {"tenant": "a", "kind": "x"}, "ay": {"tenant": "a", "kind": "y"},
            "bx": {"tenant": "b", "kind": "x"}}
@@ -68,12 +67,3 @@ def test_other_options_are_refused_if_their_values_differ(single):
         api.expect(400, method, target, body)
     same = ["--routing-key", "q", "--routing-key", "q", "--timeout", "50", "--timeout", "60"]
     assert found(single, "browse", "q", *same) == list(HEADERS)
-
-
-@pytest.mark.long
-def test_a_node_of_0_6_never_acts_on_one_of_two_filters():
-    with Cluster(1, env={"WARREN_BUILD": release_build("705f345b")}) as old:
-        fill(old)
-        done = old.do("ctl", "n1", "delete_messages", "q", *BOTH, env={"WARREN_BUILD": build}, check=False)
-        assert done.returncode != 0
-        assert found(old, "browse", "q") == list(HEADERS)

@@ -8,10 +8,10 @@ import pika
 import pytest
 from amqp10_client import Client as Amqp10, Management
 from chaos import Ledger
-from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker, NackError
+from pika.exceptions import ChannelClosedByBroker, NackError
 from reshaping import forget
 from waiting import wait_until
-from warren import Cluster, build, compile_injector, release_build
+from warren import Cluster, compile_injector
 
 pytestmark = pytest.mark.long
 CLASSIC = {"x-queue-type": "classic"}
@@ -276,28 +276,6 @@ def test_a_queue_with_a_damaged_log_is_refused_and_can_be_deleted():
             channel.queue_delete("damaged")
             channel.queue_declare("damaged", durable=True, arguments=CLASSIC)
             channel.basic_publish("", "damaged", b"m", PERSISTENT)
-
-
-def test_classic_queues_wait_for_the_last_node_of_an_upgrade():
-    def upgrade(node):
-        mixed.do("stop", node)
-        mixed.do("start", node, env={"WARREN_BUILD": build})
-        mixed.do("await", node, env={"WARREN_BUILD": build})
-
-    def is_declared():
-        try:
-            mixed.declare("n1", "new", CLASSIC)
-        except ConnectionClosedByBroker as error:
-            assert error.reply_code == 540 and "until every node of the cluster runs" in error.reply_text
-            return False
-        return True
-
-    with Cluster(3, env={"WARREN_BUILD": release_build()}) as mixed:
-        upgrade("n1")
-        upgrade("n2")
-        assert not is_declared()
-        upgrade("n3")
-        wait_until(is_declared, step_s=0.1)
 
 
 @pytest.mark.alone

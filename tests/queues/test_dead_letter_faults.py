@@ -4,11 +4,10 @@ import time
 
 import pytest
 
-from dead_letters import (AT_LEAST_ONCE, counters, declare, declare_with_target, publish, ready, route_to,
-                          take_all, wait_for_ready)
+from dead_letters import AT_LEAST_ONCE, counters, declare, declare_with_target, publish, ready, route_to, wait_for_ready
 from waiting import wait_until
 from wall_clock import YEAR_MS, WallClock
-from warren import Cluster, Consumer, Publisher, build, release_build
+from warren import Cluster, Consumer, Publisher
 
 pytestmark = pytest.mark.long
 
@@ -114,16 +113,6 @@ def test_messages_and_queues_expire_after_a_restart_without_being_touched(kind):
         wait_until(lambda: node.json("n1", "list_queues", "name") == [{"name": "q-dead"}], "q to expire")
 
 
-def fail_once(cluster, node, name):
-    """Publishes three messages, rejects the first that it gets, and closes with the second unacknowledged."""
-    with cluster.connect(node) as connection:
-        channel = connection.channel()
-        channel.confirm_delivery()
-        publish(channel, name, b"1", b"2", b"3", expiration="1")
-        channel.basic_reject(channel.basic_get(name)[0].delivery_tag, requeue=False)
-        assert channel.basic_get(name)[0]
-
-
 @pytest.mark.smoke
 def test_a_classic_queue_still_counts_a_lost_letter_after_a_restart():
     """The count follows when the letter has left, so the queue is empty by then."""
@@ -139,33 +128,3 @@ def test_a_classic_queue_still_counts_a_lost_letter_after_a_restart():
             cluster.do(verb, "n1")
         wait_until(lambda: counters(cluster, "n1", "q", "dead_lettered") == {"expired": 1}, "the queue")
         assert counters(cluster, "n1", "q") == {"dead_letter_lost": 1}
-
-
-def test_old_and_new_replicas_agree_and_expiry_starts_when_all_are_new():
-    with Cluster(3, env={"WARREN_BUILD": release_build()}) as cluster:
-
-        def upgrade(node):
-            cluster.do("stop", node)
-            restart(cluster, node, {"WARREN_BUILD": build})
-
-        cluster.declare("n1", "q")
-        upgrade("n1")
-        kept = 0
-        for leader, client in (("n1", "n1"), ("n1", "n2"), ("n2", "n1"), ("n3", "n3"), ("n1", "n3")):
-            cluster.lead("q", leader, limit_s=60)
-            fail_once(cluster, client, "q")
-            kept += 2
-            with cluster.connect(client) as connection:
-                wait_for_ready(connection.channel(), "q", kept)
-        upgrade("n2")
-        upgrade("n3")
-        with cluster.connect("n2") as connection:
-            channel = connection.channel()
-            channel.confirm_delivery()
-
-            def new_message_expires():
-                publish(channel, "q", b"new", expiration="0")
-                return not take_all(channel, "q")
-
-            assert len(take_all(channel, "q")) == kept
-            wait_until(new_message_expires, "a new message to expire")

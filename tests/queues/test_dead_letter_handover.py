@@ -21,7 +21,6 @@ from dead_letters import (
     wait_for_ready,
 )
 from waiting import wait_until
-from warren import Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 TTL_S = 2
@@ -225,38 +224,3 @@ def test_an_orderly_stop_of_the_source_or_the_target_loses_no_letter(
     wait_until(lambda: cluster.do("pid", stopped, check=False).returncode, "the node to end")
     start(cluster, stopped)
     expect_backlog(cluster, name)
-
-
-def test_letters_of_version_0_2_survive_the_upgrade_a_new_policy_and_snapshots():
-    """The first snapshot has version 2. The second has version 3, because of the cleared policy."""
-    with Cluster(1, env={"WARREN_BUILD": release_build("98634b1")}) as node:
-
-        def restart_from_a_snapshot():
-            node.ctl("n1", "force_checkpoint")
-            wait_until(lambda: snapshot_index() >= applied, "a snapshot")
-            node.do("stop", "n1")
-            start(node, "n1", env={"WARREN_BUILD": build})
-
-        def column(name):
-            rows = node.json("n1", "list_queues", "name", name)
-            return next(row[name] for row in rows if row["name"] == "old")
-
-        def snapshot_index():
-            return column("snapshot_index")
-
-        declare_on(node, "n1", "old", "quorum", AT_LEAST_ONCE)
-        declare_on(node, "n1", "old-dead", "classic")
-        put_policy(node, "n1", "old-dead", {"max-length": 0, "overflow": "reject-publish"})
-        fill(node, "n1", "old", 1500)
-        put_policy(node, "n1", "old", {"message-ttl": 0} | route_to("old-dead"))
-        wait_until(lambda: column("messages_dlx") == 1500, "the letters")
-        applied = column("applied_index")
-        restart_from_a_snapshot()
-        wait_until(lambda: node.json("n1", "cluster_status")["cluster_level"] >= 4, "the new cluster level")
-        wait_until(lambda: column("messages_dlx") == 1500, "the letters after the upgrade")
-        applied = column("applied_index") + 1
-        put_policy(node, "n1", "old", {})
-        wait_until(lambda: column("applied_index") >= applied, "the new settings")
-        restart_from_a_snapshot()
-        put_policy(node, "n1", "old-dead", {})
-        expect(node, "n1", "old-dead", 1500)

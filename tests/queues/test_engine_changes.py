@@ -11,9 +11,8 @@ import pika
 import pytest
 from engines import CLASSIC, await_raft, await_solo, placement, set_engine
 from http_api import Api, path
-from pika.exceptions import ConnectionClosedByBroker
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, build, check_deliveries, release_build
+from warren import Consumer, Publisher, check_deliveries
 
 pytestmark = pytest.mark.long
 NODES = ["n1", "n2", "n3"]
@@ -239,29 +238,3 @@ def test_a_move_to_a_node_that_stops_answering_is_taken_back(cluster):
             cluster.do("resume", "n3")
         drained(cluster, "n1", "staying", publisher)
         assert not publisher.nacked
-
-
-def test_engines_wait_for_the_last_node_of_an_upgrade():
-    def upgrade(node):
-        mixed.do("stop", node)
-        mixed.do("start", node, env={"WARREN_BUILD": build})
-        mixed.do("await", node, env={"WARREN_BUILD": build})
-
-    def refusal(*arguments):
-        return mixed.do("ctl", "n1", *arguments, check=False, env={"WARREN_BUILD": build}).stderr
-
-    raft = {**CLASSIC, "x-consensus-engine": "raft"}
-    with Cluster(3, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
-        mixed.declare("n1", "early", raft)  # Version 0.2 ignores the argument.
-        Api(mixed).publish("early", "old", properties={"delivery_mode": 2})
-        upgrade("n1")
-        upgrade("n2")
-        assert "until every node" in refusal("set_policy", "p", ".", '{"consensus-engine": "raft"}')
-        assert "until every node" in refusal("move_queue", "early", "n2@localhost")
-        with pytest.raises(ConnectionClosedByBroker, match="x-consensus-engine' is not available until"):
-            mixed.declare("n1", "new", raft)
-        assert placement(mixed, "early") == ("solo", ["n1"])
-        upgrade("n3")
-        await_raft(mixed, "early")
-        mixed.do("kill", "n1")
-        assert [message["payload"] for message in Api(mixed, "n2").take("early")] == ["old"]

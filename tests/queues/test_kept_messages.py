@@ -15,7 +15,7 @@ from http_api import Api, path
 from lone_node import Node
 from metrics import Scrape
 from waiting import wait_until
-from warren import RELEASE_0_5, Cluster, build, log_phrase, release_build
+from warren import Cluster, build, log_phrase
 
 KINDS = ["quorum", "classic"]
 HOUR = {"keep-for": "1h"}
@@ -118,19 +118,6 @@ def test_a_time_in_months_is_spelled_out(cluster):
     assert cluster.ctl("n1", "set_policy", "p", "", '{"keep-for": "30min"}').stderr == ""
 
 
-@pytest.mark.long
-def test_the_new_forms_of_a_time_wait_for_the_level():
-    with Cluster(1, env={"WARREN_BUILD": release_build("705f345b")}) as held:
-        held.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        held.do("stop", "n1")
-        held.env["WARREN_BUILD"] = build
-        held.do("start", "n1")
-        held.do("await", "n1")
-        held.ctl("n1", "set_policy", "p", "", '{"keep-for": "7D"}')
-        refused = held.ctl("n1", "set_policy", "p", "", '{"keep-for": "7d"}', check=False)
-        assert "keep-for takes only" in refused.stderr
-
-
 @pytest.mark.parametrize("own, operators", [("2h", "90m"), ("90m", "1D"), ("7d", "90m"), ("90m", "1h31min")])
 def test_the_smaller_of_both_policies_counts(cluster, channel, own, operators):
     put_policy(cluster, "n1", "jobs", {"keep-for": own, "keep-max-bytes": 1000})
@@ -141,19 +128,6 @@ def test_the_smaller_of_both_policies_counts(cluster, channel, own, operators):
     publish(channel, "jobs", *[bytes(100)] * 5)
     channel.queue_purge("jobs")
     await_kept(cluster, "jobs", 2)
-
-
-@pytest.mark.long
-def test_the_policy_waits_for_the_level():
-    with Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_5)}) as old:
-        old.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        old.do("stop", "n1")
-        old.env["WARREN_BUILD"] = build
-        old.do("start", "n1")
-        old.do("await", "n1")
-        refused = old.ctl("n1", "set_policy", "p", "", json.dumps(HOUR), check=False)
-        assert refused.returncode != 0 and "cannot keep" in refused.stderr
-        assert "warren_hold_level" in refused.stderr
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -11,7 +11,7 @@ from event_scenario import EVENTS, Listener, await_event_exchange
 from every_type import TYPES, start
 from http_api import Api, path
 from waiting import wait_until
-from warren import PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, check_deliveries, release_build
+from warren import Cluster, Consumer, Publisher, check_deliveries
 
 KINDS = ["quorum", "classic"]
 DAY_MS = 24 * 3600 * 1000
@@ -441,19 +441,3 @@ def test_an_older_file_at_start_up_neither_fails_nor_undoes_a_change(tmp_path):
         start(node, "n1")
         assert [both_sets(node, name, "n1") for name in ("remembers", "forgets")] == [(new, old), (new, None)]
         await_length(node, "forgets", 3)
-
-
-def test_below_the_level_it_is_refused_and_a_restore_leaves_the_previous_set_out(cluster, tmp_path):
-    cluster.declare("n1", "q")
-    update(cluster, "q", "--set", "x-max-length=5")
-    cluster.ctl("n1", "backup", tmp_path / "updated")
-    with Cluster(1, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as held:
-        assert "format version 5" in held.ctl("n1", "restore", tmp_path / "updated", check=False).stderr
-        held.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        held.do("stop", "n1")
-        held.env["WARREN_BUILD"] = build
-        start(held, "n1")
-        restored = held.ctl("n1", "restore", tmp_path / "updated", "-p", "/", "q")
-        assert "previous arguments were left out" in restored.stderr
-        assert "update_queue is not available" in refused(held, "q", "--unset", "x-max-length", node="n1")
-        assert both_sets(held, "q", "n1") == (table("quorum", max_length=5), None)

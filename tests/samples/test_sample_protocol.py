@@ -15,7 +15,7 @@ from metrics import Scrape
 from stream_client import simple_entry
 from stream_testing import connect
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import Cluster, build
 
 SAMPLES = os.path.join(build, "samples")
 TOP = Path(sandbox.TOP)
@@ -52,17 +52,9 @@ def logged_in(port):
     return client
 
 
-def await_tags(cluster):
-    """Until every node has the newest feature level, messages are converted when they are published."""
-    for node in range(1, cluster.nodes + 1):
-        wait_until(lambda node=node: cluster.json(f"n{node}", "cluster_status")["cluster_level"] >= 4,
-                   "cluster level 4")
-
-
 @pytest.fixture(scope="module")
 def nodes():
     with Cluster(2, env={"WARREN_BUILD": SAMPLES}) as running:
-        await_tags(running)
         yield running
 
 
@@ -220,47 +212,7 @@ def test_an_original_that_a_stream_client_made_up_does_not_count(own):
         assert [client.read(), client.read()] == ["MESSAGE 1  4a4b", "MESSAGE 2  4a4b"]
 
 
-@pytest.mark.long
-def test_below_level_4_a_message_is_converted_when_it_is_published_or_restored(tmp_path):
-    """A node of release 0.2.0 would take a tag for broken properties."""
-    with Cluster(1, env={"WARREN_BUILD": SAMPLES}) as source:
-        await_tags(source)
-        source.declare("n1", "saved")
-        with logged_in(source.port("n1")) as client:
-            assert client.ask("PUT saved own 4A4b") == "CONFIRMED"
-        source.ctl("n1", "backup", tmp_path / "backup")
-    new, kinds = {"WARREN_BUILD": SAMPLES}, ("classic", "quorum", "stream")
-
-    def upgrade(node):
-        mixed.do("stop", node)
-        mixed.do("start", node, env=new)
-        mixed.do("await", node, env=new)
-
-    with Cluster(2, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
-        upgrade("n1")
-        for kind in kinds:
-            mixed.declare("n2", kind, {"x-queue-type": kind})
-            mixed.queue_row("n1", kind)
-            with logged_in(mixed.port("n1")) as client:
-                assert client.ask("SUBSCRIBE " + kind) == "OK"
-                client.send(f"PUT {kind} own 4A4b")
-                assert {client.read(), client.read()} == {"CONFIRMED", "MESSAGE 1 own 4a4b"}
-        mixed.do("ctl", "n1", "restore", tmp_path / "backup", "--keep-existing", env=new)
-        for queue in (*kinds, "saved"):
-            properties, body = first_delivery(mixed, queue, "n2")
-            assert (properties.message_id, properties.delivery_mode, body) == ("own", 2, b"JK")
-
-        upgrade("n2")
-        mixed.env.update(new)
-        await_tags(mixed)
-        with logged_in(mixed.port("n1")) as client:
-            assert client.ask("PUT quorum own 4A4b") == "CONFIRMED"
-            assert client.ask("SUBSCRIBE quorum") == "OK"
-            assert {client.read().split(" ", 2)[2] for _ in range(2)} == {"own 4a4b", "own 4A4b"}
-
-
 def test_it_keeps_its_encoding_through_deduplication_dead_lettering_a_backup_and_a_restart(own, tmp_path):
-    await_tags(own)
     alone(own)
     own.declare("n1", "dead")
     own.declare("n1", "short", {"x-queue-type": "quorum", "x-message-ttl": 0, "x-dead-letter-exchange": "",

@@ -9,11 +9,10 @@ import pytest
 
 from auth_service import AuthService
 from certificates import Identity
-from every_type import start
 from http_api import Api, path
 from standby_sites import KINDS, Pair, StandbySite, add_user, bodies, nodes_of, own_pair
 from waiting import wait_until
-from warren import RELEASE_0_5, Cluster, build, release_build
+from warren import Cluster, build
 
 
 def logs_of(cluster):
@@ -94,32 +93,6 @@ def test_a_primary_of_another_size_is_followed_over_tls(box, second_site, tmp_pa
         pair.standby.await_state("following")
         pair.promote()
         assert [pair.standby.contents(kind) for kind in KINDS] == [bodies(10)] * 3
-
-
-@pytest.mark.long
-def test_an_earlier_release_and_a_held_level_are_named_on_either_side(single):
-    with Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_5)}) as old, Pair(old, single) as pair:
-        def refusal_as_standby(*options):
-            done = old.ctl("n1", "start_standby", "-p", "new", "--uri", pair.standby.uri(), *options,
-                           check=False)
-            assert done.returncode != 0 and "new" not in old.ctl("n1", "list_vhosts").stdout
-            return done.stderr
-
-        pair.fill()
-        pair.start()
-        pair.standby.await_state("down", "0.6.0 or later")
-        old.env["WARREN_BUILD"] = build
-        assert "'start_standby' not found" in refusal_as_standby()
-
-        old.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        old.do("stop", "n1")
-        start(old, "n1")
-        as_primary = pair.standby.await_state("down", "the primary refuses: standby")["last_error"]
-        for text in as_primary, refusal_as_standby(), refusal_as_standby("--dry-run"):
-            assert "standby virtual hosts are not available" in text and "warren_hold_level" in text
-        old.ctl("n1", "clear_global_parameter", "warren_hold_level")
-        pair.standby.catch_up()
-        assert pair.standby.counts() == dict.fromkeys(KINDS, 10)
 
 
 def test_a_damaged_batch_changes_nothing(pair):

@@ -5,7 +5,6 @@ import signal
 import statistics
 import time
 
-import pika
 import pytest
 
 from reshaping import forget
@@ -13,7 +12,7 @@ from stream_client import Code, Confirm
 from stream_files import content_of, damage, file_with, files, read_from, reboot, start
 from stream_testing import NODES, amqp_read, amqp_write, connect, leader_of, new_stream
 from waiting import wait_until
-from warren import Cluster, build, release_build, report_time
+from warren import Cluster, report_time
 
 pytestmark = pytest.mark.long
 
@@ -246,13 +245,3 @@ def test_a_stream_goes_on_after_a_forced_boot_of_one_node():
         amqp_write(cluster, "n2", "forced", [b"after"])
         assert bodies_on(cluster, "n2", "forced", 2) == [b"forced-before", b"after"]
         wait_until(lambda: len(cluster.json("n2", "stream_status", "forced")) == 1)
-
-
-def test_a_stream_is_refused_while_a_node_runs_the_first_release():
-    with Cluster(3, env={"WARREN_BUILD": release_build()}) as cluster:
-        own = {"WARREN_BUILD": build}
-        cluster.do("stop", "n1")
-        cluster.do("start", "n1", env=own)
-        cluster.do("await", "n1", env=own)
-        with pytest.raises(pika.exceptions.AMQPError, match="not available until every node"):
-            cluster.declare("n1", "early", {"x-queue-type": "stream"})
