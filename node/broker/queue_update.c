@@ -6,7 +6,6 @@
 // the queue's count of updates. Both only rise, so a node that is behind can never undo an update.
 #include "node/broker/queue_update.h"
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
@@ -16,7 +15,6 @@
 #include "node/broker/queue_parts.h"
 #include "node/broker/record.h"
 #include "node/broker/shared_bytes.h"
-#include "node/broker/standby_records.h"
 #include "node/queue/policy/policy_update.h"
 #include <stdlib.h>
 
@@ -149,20 +147,6 @@ static bool is_done(const struct op *op, const struct queue *q)
            span_equal(previous, op->previous);
 }
 
-// Such a standby would keep the former arguments, and remove messages by them once it is promoted.
-static bool has_older_standby(const struct broker_vhost *v)
-{
-    struct standby_record record;
-    standby_record_read(v, &record);
-    struct standby_progress progress;
-    standby_progress_read(v, SIDE_PRIMARY, record.followed.id, &progress);
-    const bool is_older =
-        record.followed.id != 0 && !feature_is_enabled(FEATURE_QUEUE_UPDATES, progress.fields.standby_level);
-    standby_progress_deinit(&progress);
-    standby_record_deinit(&record);
-    return is_older;
-}
-
 static void update_again(struct op *op)
 {
     struct broker_vhost *v = op_vhost(op);
@@ -172,18 +156,11 @@ static void update_again(struct op *op)
     }
     if (!q || q->pub.target->group != op->group || queue_has_ended(op->broker, q)) {
         op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "the queue was deleted");
-    } else if (!feature_is_enabled(FEATURE_QUEUE_UPDATES, broker_level(op->broker))) {
-        op_refuse_until_upgraded(op, feature_refusal(FEATURE_QUEUE_UPDATES));
     } else if (is_done(op, q)) {
         op_ok(op);
     } else if (!span_equal(op->expected, q->pub.arguments)) {
         op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED,
                   "somebody else has just changed the queue's arguments, so nothing was changed");
-    } else if (q->pub.is_durable && has_older_standby(v)) {
-        op_refuse(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED,
-                  "the vhost's standby has not reported cluster level %u, so it could not copy the change. "
-                  "Upgrade it and raise its level, or use a policy",
-                  feature_level(FEATURE_QUEUE_UPDATES));
     } else if (!span_equal(op->arguments, q->pub.arguments) && !op_check_new_arguments(op, q)) {
         return;
     } else if (op->is_check) {
@@ -263,7 +240,7 @@ void queue_update_advise(const struct op *op, const struct queue *q, const char 
                          const char *refused)
 {
     // An older definitions file is no reason to undo a change.
-    if (op->is_imported || !feature_is_enabled(FEATURE_QUEUE_UPDATES, broker_level(op->broker))) {
+    if (op->is_imported) {
         return;
     }
     struct buf options = {0}, why = {0}, command = {0};

@@ -18,7 +18,6 @@ struct broker_queue_update {
     bool is_check;                // Make every check, and change nothing.
 };
 // The user needs what deleting the queue and declaring it with these arguments would need. It fails with
-// RC_CONFLICT if somebody else changes the arguments first, and with RC_UNSUPPORTED if this cluster or the
-// vhost's standby is below FEATURE_QUEUE_UPDATES.
+// RC_CONFLICT if somebody else changes the arguments first.
 void broker_queue_update(struct broker *b, const struct broker_queue *q, struct broker_caller user,
                          const struct broker_queue_update *u, broker_done_fn *done, void *ctx);

@@ -141,9 +141,7 @@ static bool read_file(struct span text, const char *vhost)
                : json_string_length(document) > 0);
     bool is_accepted = false;
     if (json_is_object(document) && definitions_prepare(document, vhost, warnings, &why)) {
-        if (old_vhosts_list(document, vhost) || vhost) {
-            definitions_fit_lower_level(document, false, warnings);
-        }
+        old_vhosts_list(document, vhost);
         run_check((struct definitions_check){.broker = broker, .document = document, .why = &why});
         is_accepted = why.len == 0;
         json_t *copy = json_deep_copy(document);

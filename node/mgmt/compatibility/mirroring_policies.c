@@ -2,9 +2,10 @@
 // The verbs with which RabbitMQ 3.13 finds and removes the policies that mirror queues.
 #include "node/broker/policies/mirrors.h"
 #include "node/broker/vhost_state.h"
-#include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/fields.h"
 #include "node/mgmt/listing.h"
+#include "node/mgmt/parse.h"
 
 static bool has_mirroring(const struct broker_policy *p)
 {
@@ -77,6 +78,45 @@ static void check(struct mgmt_request *r)
     }
 }
 
+static bool remove_ha_keys(json_t *definition)
+{
+    bool was_mirrored = false;
+    const char *key;
+    json_t *value;
+    void *next;
+    json_object_foreach_safe(definition, next, key, value)
+    {
+        if (strncmp(key, "ha-", 3) == 0) {
+            json_object_del(definition, key);
+            was_mirrored = true;
+        }
+    }
+    return was_mirrored;
+}
+
+// In RabbitMQ 3, the keys for mirroring keep a policy away from quorum queues and
+// streams. Everywhere else it hides the policies of lower priority, even if it has no other key. Both stay
+// true here, with the help of keys that have no effect. Returns false if the policy applied to nothing.
+static bool keep_place(json_t *policy, bool is_operator)
+{
+    json_t *definition = json_object_get(policy, "definition");
+    const char *apply_to = text_at(policy, "apply-to");
+    const bool is_for_all = apply_to[0] == '\0' || strcmp(apply_to, "all") == 0;
+    if (mgmt_has_word("quorum_queues streams", is_for_all ? "all" : apply_to)) {
+        return false;
+    }
+    if (is_for_all && !is_operator) {
+        // No value of apply-to means classic queues and exchanges, but this key excludes the other types.
+        json_object_update_missing_new(definition, json_pack("{s:s}", "queue-mode", "default"));
+    } else if (is_for_all || strcmp(apply_to, "queues") == 0) {
+        json_object_set_new(policy, "apply-to", json_string("classic_queues"));
+    }
+    if (json_object_size(definition) == 0) {
+        json_object_set_new(definition, "queue-version", json_integer(2));
+    }
+    return true;
+}
+
 static void remove_mirroring(struct mgmt_request *r);
 
 static void on_rewritten(void *ctx, const struct broker_result *result)
@@ -96,7 +136,7 @@ static void remove_mirroring(struct mgmt_request *r)
     }
     const struct broker_policy *p = found.policy;
     json_t *value = entry_of_policy(found.vhost, p);
-    if (!definitions_remove_mirroring(value, p->is_operator)) {
+    if (remove_ha_keys(json_object_get(value, "definition")) && !keep_place(value, p->is_operator)) {
         json_decref(value);
         request_act(r);
         broker_policy_delete(r->mgmt->broker, found.vhost, p->name, p->is_operator, on_rewritten, r);

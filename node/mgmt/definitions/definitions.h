@@ -24,7 +24,7 @@ enum definitions_section {
                                 // intended.
     SECTION_PERMISSIONS,
     SECTION_GLOBAL_PARAMETERS,
-    SECTION_QUOTAS,  // RabbitMQ and earlier releases do not know it, so it is written only if it has entries.
+    SECTION_QUOTAS,  // RabbitMQ does not know it, so it is written only if it has entries.
     SECTION_POLICIES,
     SECTION_PARAMETERS,
     SECTION_QUEUES,
@@ -50,10 +50,6 @@ void definitions_set_section(json_t *document, enum definitions_section section,
 MUST_USE bool definitions_prepare(json_t *document, const char *vhost, json_t *warnings, struct buf *why);
 // The same for the definitions of a backup, whose queues stay as they are.
 MUST_USE bool definitions_prepare_backup(json_t *document, json_t *warnings, struct buf *why);
-// definitions_lower_level.c: rewrites a prepared document for a cluster below FEATURE_MIRRORING_POLICIES.
-void definitions_fit_lower_level(json_t *document, bool is_backup, json_t *warnings);
-// Takes the ha-* keys from a policy, so that it applies to the same queues. Returns false if those are none.
-bool definitions_remove_mirroring(json_t *policy, bool is_operator);
 // Whether an entry of the section of parameters defines links. A link declares the queues that it misses and
 // moves messages at once, so these entries are written after everything else.
 bool definitions_is_link(json_t *parameter);

@@ -221,17 +221,13 @@ static bool check_exchange(struct plan *p, struct planned_vhost *v, json_t *entr
     return true;
 }
 
-static bool check_old_queue(struct plan *p, const struct broker_queue_declare *d, enum queue_type type)
+static bool check_transient_queue(struct plan *p, const struct broker_queue_declare *d)
 {
     const struct broker *b = p->check.broker;
     // An import passes over a transient queue by itself.
     if (p->check.skipped && !p->check.is_backup && !d->is_durable && broker_denies_transient_queues(b)) {
         buf_printf(&p->why,
                    "transient queues are denied by deprecated_features.permit.transient_nonexcl_queues");
-    } else if (policy_has_old_timeout(type, d->arguments) &&
-               !feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(b))) {
-        buf_printf(&p->why,
-                   "the cluster's level does not allow x-consumer-timeout on this type of queue yet");
     }
     return p->why.len == 0;
 }
@@ -248,16 +244,11 @@ static bool check_queue(struct plan *p, struct planned_vhost *v, json_t *entry)
         p->skipped_because = is_exclusive(v, d.name) ? "an exclusive queue has that name" : NULL;
         return true;
     }
-    if (!check_old_queue(p, &d, type) ||
+    if (!check_transient_queue(p, &d) ||
         (!p->check.is_backup && !broker_placement_tag_check(p->check.broker, d.arguments, true, &p->why))) {
         return false;
     }
     if (p->check.skipped) {
-        const struct policy_key *newest = policy_newest_key(d.arguments, true);
-        if (newest && !feature_is_enabled(newest->feature, broker_level(p->check.broker))) {
-            buf_printf(&p->why, "the cluster's level does not allow %s yet", newest->argument);
-            return false;
-        }
         json_object_set_new(entry, "type", json_string(queue_type_name(type)));
     }
     const int64_t count = (int64_t)map_count(&v->queues) + (v->now ? broker_vhost_queue_count(v->now) : 0);
@@ -309,8 +300,7 @@ static bool check_binding(struct plan *p, struct planned_vhost *v, json_t *entry
     } else if (d.to_queue && is_exclusive(v, d.destination)) {
         p->skipped_because = "its destination is an exclusive queue";
     }
-    if (has_both_ends && source == EXCHANGE_TOPIC &&
-        feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(p->check.broker))) {
+    if (has_both_ends && source == EXCHANGE_TOPIC) {
         return true;  // The vhost may have kept any number of wildcards from RabbitMQ 3.
     }
     return !has_both_ends ||

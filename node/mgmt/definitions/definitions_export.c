@@ -205,9 +205,9 @@ static void add_user_quota(void *ctx, const struct broker_quota *q)
 static json_t *heading(struct broker *b, json_t *only_vhost)
 {
     json_t *document = json_pack(
-        "{s:s, s:s, s:s, s:s, s:s}", "rabbit_version", rabbitmq_version_at(broker_level(b)),
-        "rabbitmq_version", rabbitmq_version_at(broker_level(b)), "product_name", "Warren", "product_version",
-        WARREN_VERSION, "rabbitmq_definition_format", only_vhost ? "single_virtual_host" : "cluster");
+        "{s:s, s:s, s:s, s:s, s:s}", "rabbit_version", RABBITMQ_VERSION, "rabbitmq_version", RABBITMQ_VERSION,
+        "product_name", "Warren", "product_version", WARREN_VERSION, "rabbitmq_definition_format",
+        only_vhost ? "single_virtual_host" : "cluster");
     json_object_set_new(
         document, "explanation",
         json_string(only_vhost ? "Definitions of a virtual host" : "Definitions of a cluster"));

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Parses and prepares the definitions of a request on the management thread (definitions.h).
-#include "node/base/feature.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/implied_parameters.h"
 #include "node/mgmt/definitions/old_vhosts.h"
@@ -20,7 +19,6 @@ struct reading {
     void *ctx;
     struct broker *broker;  // For worker 0.
     const struct node_config *settings;
-    uint32_t level;
     bool has_listed_vhosts;
 };
 
@@ -51,19 +49,6 @@ static bool prepare(struct definitions_input *in)
                          : definitions_prepare(in->document, in->vhost, in->warnings, &in->why);
 }
 
-// The messages matter more than the previous arguments, so the queue is restored without those.
-static void remove_previous_arguments(struct definitions_input *in)
-{
-    json_t *queues = json_object_get(in->document, definitions_sections[SECTION_QUEUES].key);
-    for (size_t i = 0; i < json_array_size(queues); i++) {
-        json_t *queue = json_array_get(queues, i);
-        if (json_object_del(queue, ENTRY_PREVIOUS_ARGUMENTS) == 0) {
-            definitions_warn(in->warnings, SECTION_QUEUES, i, queue,
-                             "its previous arguments were left out, because the cluster's level is too low");
-        }
-    }
-}
-
 static void read_input(void *ctx)
 {
     struct reading *reading = ctx;
@@ -75,12 +60,6 @@ static void read_input(void *ctx)
         json_decref(in->document);
         in->document = NULL;
         return;
-    }
-    if (!feature_is_enabled(FEATURE_MIRRORING_POLICIES, reading->level)) {
-        definitions_fit_lower_level(in->document, in->is_backup, in->warnings);
-    }
-    if (in->is_backup && !feature_is_enabled(FEATURE_QUEUE_UPDATES, reading->level)) {
-        remove_previous_arguments(in);
     }
     if (!in->is_backup && strcmp(text_at(in->document, "product_name"), "Warren") != 0) {
         policy_ties_warn(in->document, in->warnings);
@@ -106,14 +85,8 @@ void definitions_input_read(struct mgmt_request *r, struct definitions_input *in
     in->document = json_incref(json_object_get(r->request, "document"));
     json_object_del(r->request, "document");
     struct reading *reading = mem_alloc(sizeof(*reading));
-    *reading = (struct reading){in,
-                                request_body(r),
-                                r->mgmt,
-                                done,
-                                ctx,
-                                r->mgmt->broker,
-                                .settings = r->mgmt->config.settings,
-                                .level = broker_level(r->mgmt->broker)};
+    *reading = (struct reading){
+        in, request_body(r), r->mgmt, done, ctx, r->mgmt->broker, .settings = r->mgmt->config.settings};
     mgmt_offload(r->mgmt, r->op->name, read_input, end_reading, reading);
 }
 

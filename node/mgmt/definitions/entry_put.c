@@ -5,7 +5,6 @@
 #include "node/base/mem.h"
 #include "node/broker/placement/placement_tag.h"
 #include "node/broker/policies/compatibility.h"
-#include "node/broker/policies/level_hold.h"
 #include "node/broker/policies/parameters.h"
 #include "node/broker/rules.h"
 #include "node/broker/vhost_state.h"
@@ -164,10 +163,6 @@ static bool put_checked_user(struct entry_put *put, json_t *entry, const struct 
 {
     const bool is_plain = text_at(entry, "password")[0] != '\0';
     const bool is_slow = password_is_slow(u->password.algorithm) && (is_plain || u->password.len > 0);
-    if (is_slow && !feature_is_enabled(FEATURE_PBKDF2_HASHES, broker_level(put->broker))) {
-        broker_feature_explain(put->broker, FEATURE_PBKDF2_HASHES, &put->why);
-        return false;
-    }
     if (put->done && is_slow && is_plain) {
         return put_when_hashed(put, entry, &u->password);
     }
@@ -240,7 +235,6 @@ int entry_compatibility(json_t *vhost)
                                                               : ENTRY_BAD_COMPATIBILITY;
 }
 
-// Below the feature's level every vhost has 4, so asking for that changes nothing.
 static bool read_compatibility(struct entry_put *put, json_t *entry, struct broker_vhost_info *info,
                                uint32_t *parts)
 {
@@ -252,14 +246,8 @@ static bool read_compatibility(struct entry_put *put, json_t *entry, struct brok
         buf_printf(&put->why, "'compatibility' must be 3, 4.2, 4 or default");
         return false;
     }
-    const enum feature feature = compatibility_feature((uint8_t)value);
-    if (feature_is_enabled(feature, broker_level(put->broker))) {
-        info->compatibility = (uint8_t)value;
-        *parts |= VHOST_COMPATIBILITY;
-    } else if (value == COMPATIBILITY_OLD || value == COMPATIBILITY_4_2) {
-        broker_feature_explain(put->broker, feature, &put->why);
-        return false;
-    }
+    info->compatibility = (uint8_t)value;
+    *parts |= VHOST_COMPATIBILITY;
     return true;
 }
 

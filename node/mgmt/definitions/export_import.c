@@ -8,7 +8,6 @@
 //
 // The changed policies of a vhost are first written together. One by one, a policy could apply for a moment
 // to a queue that another is about to hide from it, and its limit would drop messages.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
 #include "node/broker/policies/parameters.h"
@@ -322,17 +321,6 @@ static bool check_options(struct mgmt_request *r)
     return !request_option(r, "vhost", NULL) || request_vhost(r);
 }
 
-// Returns false if it has answered.
-static bool check_level(struct mgmt_request *r)
-{
-    if (!feature_is_enabled(FEATURE_DEFINITIONS_IMPORT, broker_level(r->mgmt->broker))) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s" FEATURE_UNTIL_UPGRADED,
-                  feature_refusal(FEATURE_DEFINITIONS_IMPORT));
-        return false;
-    }
-    return true;
-}
-
 static void on_effects(void *ctx)
 {
     advance(ctx);
@@ -388,14 +376,12 @@ static void import_start(struct mgmt_request *r, struct definitions_input input)
 
 static void restore_definitions(struct mgmt_request *r)
 {
-    if (check_level(r)) {
-        import_start(r, (struct definitions_input){.is_backup = true});
-    }
+    import_start(r, (struct definitions_input){.is_backup = true});
 }
 
 static void import_definitions(struct mgmt_request *r)
 {
-    if (check_options(r) && check_level(r)) {
+    if (check_options(r)) {
         import_start(r, (struct definitions_input){.vhost = request_option(r, "vhost", NULL),
                                                    .wants_digest = request_flag(r, "skip-if-unchanged")});
     }

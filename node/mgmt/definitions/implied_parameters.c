@@ -40,9 +40,6 @@ static const char *find_obstacle(struct broker *b, const struct node_config *set
                                  bool has_queues)
 {
     const bool is_version = strcmp(name, ANNOUNCED_VERSION_PARAMETER) == 0;
-    if (is_version && !feature_is_enabled(FEATURE_COMPATIBILITY_4_2, broker_level(b))) {
-        return "its level does not allow that yet";
-    }
     const bool is_configured = is_version ? settings->compatibility == CONFIG_LIKE_3
                                           : strcmp(settings->cluster_name, settings->node_name) != 0;
     if (is_configured || broker_parameter_find(b, name)) {

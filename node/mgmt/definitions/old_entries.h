@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Adapts entries that an older broker accepted, and that Warren would refuse or give another meaning.
 // Any thread. Each change adds a line to the array `warnings`.
+//
+// These rules are frozen: they read exports of RabbitMQ, and exports and backups of earlier releases.
 #pragma once
 #include "node/mgmt/definitions/definitions.h"
 

@@ -58,9 +58,6 @@ bool old_vhosts_list(json_t *document, const char *only_vhost)
 // Returns NULL if it gets the setting. `v` is NULL for a new vhost.
 static const char *why_unchanged(struct broker *b, const struct broker_vhost *v, uint8_t profile)
 {
-    if (broker_compatibility(b, profile) != profile) {
-        return "the cluster's level does not allow that yet";
-    }
     if (v && broker_vhost_info(v)->compatibility != COMPATIBILITY_DEFAULT) {
         return "it was given that setting";
     }

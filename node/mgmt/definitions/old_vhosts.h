@@ -2,6 +2,8 @@
 // An export of RabbitMQ 3 to 4.2 sets that compatibility on each of its vhosts that has no queues and no
 // setting yet. One of 3 has no type for a queue that was declared without one, which means classic. So that
 // also becomes the default type of such a vhost, unless it has one.
+//
+// These rules are frozen, because they read the exports of those releases.
 #pragma once
 #include "node/mgmt/definitions/definitions.h"
 

@@ -37,12 +37,8 @@ static void on_unsupported(void *ctx, enum definitions_section s, json_t *entry,
 static void on_skipped(void *ctx, enum definitions_section s, json_t *entry, struct span why)
 {
     struct planning *p = ctx;
-    // An older warrenctl would take it for a difference.
-    if (json_is_true(json_object_get(p->request->request, "lists_skipped"))) {
-        json_array_append_new(p->findings,
-                              json_pack("{s:s, s:O, s:o}", "section", definitions_sections[s].key, "entry",
-                                        entry, "skipped", json_span(why)));
-    }
+    json_array_append_new(p->findings, json_pack("{s:s, s:O, s:o}", "section", definitions_sections[s].key,
+                                                 "entry", entry, "skipped", json_span(why)));
 }
 
 static bool on_differs(void *ctx, enum definitions_section s, json_t *entry, const char *field)

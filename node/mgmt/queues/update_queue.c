@@ -5,9 +5,7 @@
 // leader is asked what is waiting. A dry run ends there, and a real run writes the same plan.
 #include "node/base/balance.h"
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/broker/json_table.h"
-#include "node/broker/policies/level_hold.h"
 #include "node/broker/queue_update.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/listing.h"
@@ -306,10 +304,7 @@ static void update_queue(struct mgmt_request *r)
         return;
     }
     struct buf change = {0}, why = {0};
-    if (!feature_is_enabled(FEATURE_QUEUE_UPDATES, broker_level(r->mgmt->broker))) {
-        broker_feature_explain(r->mgmt->broker, FEATURE_QUEUE_UPDATES, &why);
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", (int)why.len, (const char *)why.ptr);
-    } else if (!read_change(r, &change, &why)) {
+    if (!read_change(r, &change, &why)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", (int)why.len, (const char *)why.ptr);
     } else if (change.len == 0 && !request_flag(r, "forget-previous")) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "nothing to change: give %s",
