@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a new consumer may ask of a queue, whatever its protocol (subscription.h).
 #include "node/session/consumer_arguments.h"
-#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/queue/policy/policy.h"
 #include "node/session/behaviours.h"
@@ -97,11 +96,6 @@ static bool read_arguments(const struct session *session, const struct broker_qu
     }
     c->has_timeout = has_argument(&c->arguments, "x-consumer-timeout");
     c->timeout_ms = (uint64_t)timeout_ms;
-    if (c->has_timeout &&
-        !feature_is_enabled(FEATURE_CONSUMER_TIMEOUTS, session_service_level(session->service))) {
-        return session_refuse(error, REPLY_NOT_IMPLEMENTED, "%s" FEATURE_UNTIL_UPGRADED,
-                              feature_refusal(FEATURE_CONSUMER_TIMEOUTS));
-    }
     return true;
 }
 

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A packet for this node is posted to its worker. The carrier takes one for another node on the session lane.
 #include "node/base/block.h"
-#include "node/base/feature.h"
 #include "node/base/limits.h"
 #include "node/base/retry.h"
 #include "node/broker/nodes.h"
@@ -122,8 +121,7 @@ bool courier_send(struct session_service *s, uint32_t node, uint32_t worker, con
     if (node == s->config.cluster.node_id) {
         return post(s, node, worker, p);
     }
-    if (is_outbox_full(c, waiting_bytes_max(p)) || !broker_node_by_id(s->config.broker, node) ||
-        !feature_is_enabled(FEATURE_COURIER, session_service_level(s))) {
+    if (is_outbox_full(c, waiting_bytes_max(p)) || !broker_node_by_id(s->config.broker, node)) {
         packet_free(p);
         return false;
     }

@@ -5,7 +5,6 @@
 // Properties that are already in that form are not copied.
 #include "node/base/cluster_time.h"
 #include "node/base/decimal.h"
-#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/message/internal.h"
 #include "node/message/mqtt_message.h"
@@ -260,10 +259,8 @@ bool publication_prepare_encoded(struct session_service *s, uint8_t encoding, co
     if (!prepare(s, &converted, &routing_headers, out, error)) {
         return false;
     }
-    if (feature_is_enabled(FEATURE_MESSAGE_ENCODINGS, session_service_level(s))) {
-        buf_span_bytes(&s->tagged, out->message.header);
-        out->message.header = buf_span(&s->tagged);
-        out->message.body = body;
-    }
+    buf_span_bytes(&s->tagged, out->message.header);
+    out->message.header = buf_span(&s->tagged);
+    out->message.body = body;
     return true;
 }

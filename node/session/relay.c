@@ -1,5 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/base/feature.h"
 #include "node/session/service.h"
 
 void session_relay_set(struct session_service *s, const struct session_relay *relay)
@@ -17,9 +16,5 @@ bool session_relay_is_in_doubt(const struct session_service *s, const uint64_t f
 bool session_relay_send(struct session_service *s, uint32_t node, uint32_t worker,
                         const Cluster__CourierHead *head, struct buf *payload)
 {
-    if (!feature_is_enabled(FEATURE_RELAY, session_service_level(s))) {
-        buf_deinit(payload);
-        return false;
-    }
     return courier_send(s, node, worker, head, payload);
 }

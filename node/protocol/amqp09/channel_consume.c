@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // basic.qos, basic.consume and basic.cancel, and the ways in which a consumer ends without being asked to.
-#include "node/base/feature.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
@@ -13,9 +12,7 @@
 
 static bool may_share_prefetch(const struct channel *ch)
 {
-    const struct session *session = &ch->connection->session;
-    return session_uses(session, BEHAVIOUR_GLOBAL_QOS) &&
-           feature_is_enabled(FEATURE_CONSUMER_CREDIT, session_service_level(session->service));
+    return session_uses(&ch->connection->session, BEHAVIOUR_GLOBAL_QOS);
 }
 
 // As in RabbitMQ, a global default is the count of each consumer as well.
@@ -34,8 +31,8 @@ void channel_qos(struct channel *ch, const struct amqp_basic_qos *m)
         channel_fail(ch, REPLY_NOT_IMPLEMENTED, AMQP_BASIC_QOS_ID, "prefetch_size!=0 (%u)", m->prefetch_size);
         return;
     }
-    // Unless it is permitted and every node can do it, `global` is ignored. As in RabbitMQ, a count for each
-    // consumer removes the shared one.
+    // Unless it is permitted, `global` is ignored. As in RabbitMQ, a count for each consumer removes the
+    // shared one.
     const bool is_shared = m->global && may_share_prefetch(ch);
     shared_prefetch_set(ch, is_shared ? m->prefetch_count : 0);
     ch->prefetch = is_shared ? ch->prefetch : m->prefetch_count;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Direct reply-to as a channel offers it: the consumer of the pseudo-queue amq.rabbitmq.reply-to, and the
 // answers to other methods that name it or a reply address. node/session/reply.h carries the replies.
-#include "node/base/feature.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/session/observer.h"
@@ -11,8 +10,6 @@ enum {
     // There is no queue to hold replies back, so they are dropped while this much output waits, or while the
     // output is full and its budget is spent.
     REPLY_OUTPUT_BYTES = 64 << 20,
-    // A cluster that has just been formed takes a moment to raise its level.
-    LEVEL_WAIT_MS = 2000,
 };
 
 static bool deliver(struct reply_consumer *base, const struct queue_message *m)
@@ -40,31 +37,6 @@ static bool deliver(struct reply_consumer *base, const struct queue_message *m)
 
 // ---- consuming ----------------------------------------------------------------------------------
 
-// The nodes that answer requests must all know the addresses.
-static void consume_at_level(struct operation *op, uint64_t waited_ms)
-{
-    struct channel *ch = op->channel;
-    struct session *session = &ch->connection->session;
-    if (!feature_is_enabled(FEATURE_DIRECT_REPLY_TO, session_service_level(session->service))) {
-        if (waited_ms >= LEVEL_WAIT_MS) {
-            channel_fail(ch, REPLY_NOT_IMPLEMENTED, op->method, "%s" FEATURE_UNTIL_UPGRADED,
-                         feature_refusal(FEATURE_DIRECT_REPLY_TO));
-        }
-        return;
-    }
-    ch->reply = mem_zalloc(sizeof(*ch->reply));
-    ch->reply->base = (struct reply_consumer){.session = session, .deliver = deliver};
-    ch->reply->channel = ch;
-    buf_span_bytes(&ch->reply->tag, buf_span(&op->more));
-    reply_consumer_add(&ch->reply->base);
-    if (!op->is_nowait) {
-        amqp_send_basic_consume_ok(channel_out(ch), ch->number,
-                                   &(struct amqp_basic_consume_ok){.consumer_tag = buf_span(&op->more)});
-        channel_out_done(ch);
-    }
-    operation_end(op);
-}
-
 void channel_reply_consume(struct channel *ch, const struct amqp_basic_consume *m, struct span tag)
 {
     const uint32_t method = AMQP_BASIC_CONSUME_ID;
@@ -73,12 +45,16 @@ void channel_reply_consume(struct channel *ch, const struct amqp_basic_consume *
                      ch->reply ? "reply consumer already set" : "reply consumer cannot acknowledge");
         return;
     }
-    struct operation *op = operation_start(ch, method);
-    op->is_nowait = m->nowait;
-    buf_span_bytes(&op->more, tag);
-    op->poll = consume_at_level;
-    list_add_tail(&channel_service(ch)->asked, &op->link);
-    consume_at_level(op, 0);
+    ch->reply = mem_zalloc(sizeof(*ch->reply));
+    ch->reply->base = (struct reply_consumer){.session = &ch->connection->session, .deliver = deliver};
+    ch->reply->channel = ch;
+    buf_span_bytes(&ch->reply->tag, tag);
+    reply_consumer_add(&ch->reply->base);
+    if (!m->nowait) {
+        amqp_send_basic_consume_ok(channel_out(ch), ch->number,
+                                   &(struct amqp_basic_consume_ok){.consumer_tag = tag});
+        channel_out_done(ch);
+    }
 }
 
 bool channel_reply_has_tag(const struct channel *ch, struct span tag)

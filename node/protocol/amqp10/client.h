@@ -435,7 +435,6 @@ bool amqp10_on_request(struct amqp10_link *l, struct span message);
 void amqp10_credit_answer(struct amqp10_link *l);  // Answers a drain or an echo with nothing left to deliver.
 void amqp10_credit_on_flow(struct amqp10_link *l, const struct amqp10_composite *flow);
 #define AMQP10_DEFERRAL_TOKENS "rabbitmq:deferral-tokens"  // A link's capability, and a property of `flow`.
-bool amqp10_has_deferrals(const struct amqp10_client *c);  // Whether the cluster's level allows them.
 void amqp10_credit_on_delivery(struct amqp10_link *l);
 void amqp10_credit_run(struct amqp10_link *l);
 void amqp10_credit_tick(struct amqp10_client *c);

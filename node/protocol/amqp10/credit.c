@@ -8,7 +8,6 @@
 // there are any, it is granted that many, and the next round starts when they have come. Other consumers may
 // take them first. So when a round brings nothing for a while, the queue is asked whether anything is under
 // way, and the drain ends if not.
-#include "node/base/feature.h"
 #include "node/base/limits.h"
 #include "node/base/mem.h"
 #include "node/base/moves.h"
@@ -248,11 +247,6 @@ static void run_drain(struct amqp10_link *l)
 
 // ---- claims ----
 
-bool amqp10_has_deferrals(const struct amqp10_client *c)
-{
-    return feature_is_enabled(FEATURE_DEFERRAL_TOKENS, session_service_level(c->session.service));
-}
-
 static bool read_tokens(const struct amqp10_value *array, struct buf *tokens)
 {
     if (array->type != AMQP10_ARRAY || array->count > QUEUE_CLAIM_TOKENS_MAX) {
@@ -276,8 +270,6 @@ static void claim(struct amqp10_link *l, const struct amqp10_value *array)
         amqp10_session_fail(l->session, AMQP10_INVALID_FIELD,
                             AMQP10_DEFERRAL_TOKENS
                             " must be an array of at most 256 strings, each of at most 256 bytes");
-    } else if (!amqp10_has_deferrals(l->session->client)) {
-        amqp10_link_fail(l, AMQP10_NOT_IMPLEMENTED, feature_refusal(FEATURE_DEFERRAL_TOKENS));
     } else if (tokens.len > 0) {
         if (l->wants_drain) {  // It starts again, and must not take back what the claim has brought.
             end_round(l, AMQP10_DRAIN_NONE);

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // SASL and `open`, and what node/session asks of a connection.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/broker/access/users.h"
@@ -191,7 +190,7 @@ void amqp10_send_open(struct amqp10_client *c)
     put_property(w.to, "node", span_str(shared->cluster.node_name));
     put_property(w.to, "cluster_name", cluster);
     put_property(w.to, "product", span_str("RabbitMQ"));
-    put_property(w.to, "version", span_str(rabbitmq_version_at(session_service_level(c->session.service))));
+    put_property(w.to, "version", span_str(RABBITMQ_VERSION));
     put_property(w.to, "platform", span_str("Warren"));
     put_property(w.to, "copyright", span_str("Copyright (c) the Warren authors"));
     put_property(w.to, "information", span_str("Warren " WARREN_VERSION ", Apache License 2.0"));
@@ -245,10 +244,6 @@ static void on_open(struct amqp10_client *c, const struct amqp10_composite *open
         amqp10_close(c, AMQP10_NOT_ALLOWED, "idle-time-out must be 0 or at least 1000");
     } else if (c->session.peer.is_over_limit) {
         amqp10_close(c, AMQP10_OVER_LIMIT, "the limit of connections on this port is reached");
-    } else if (!feature_is_enabled(FEATURE_AMQP10, session_service_level(c->service->sessions))) {
-        char why[128];
-        snprintf(why, sizeof(why), "%s" FEATURE_UNTIL_UPGRADED, feature_refusal(FEATURE_AMQP10));
-        amqp10_close(c, AMQP10_NOT_ALLOWED, why);
     } else if (!session_open(&c->session, vhost, &error)) {
         if (!amqp10_awaits_access(c)) {
             refuse_vhost(c, vhost, error.text);

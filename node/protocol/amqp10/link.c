@@ -321,8 +321,7 @@ static void write_answer(struct amqp10_link *l, const struct amqp10_attach *r, b
     if (l->is_log && !is_refused) {
         amqp10_add_symbols(&w, (const char *const[]){"AMQP_FILTEX_PROP_V1_0", "AMQP_FILTEX_SQL_V1_0", NULL});
     }
-    if (l->is_consumer && !is_refused && r->queue && queue_type_traits(r->queue->type)->has_delivery_times &&
-        amqp10_has_deferrals(l->session->client)) {
+    if (l->is_consumer && !is_refused && r->queue && queue_type_traits(r->queue->type)->has_delivery_times) {
         amqp10_add_symbols(&w, (const char *const[]){AMQP10_DEFERRAL_TOKENS, NULL});
     }
     if (l->is_log && l->is_consumer && !is_refused && r->queue &&

@@ -59,16 +59,14 @@ static void describe(struct amqp10_request *r, const struct broker_queue *q, con
     amqp10_end(&r->response, at, AMQP10_MAP, 2 * (9u + (q->target != NULL) + (leader != NULL)));
 }
 
-// Without FEATURE_DURABLE_EXCLUSIVE_QUEUES, only the answer to its declaration knows that an exclusive queue
-// was to be durable.
-static void describe_declared(struct amqp10_request *r, bool is_declared_durable)
+static void describe_declared(struct amqp10_request *r)
 {
     if (!amqp10_request_succeeded(r)) {
         return;
     }
     const struct broker_queue *q = find(r);
     if (q) {
-        describe(r, q, queue_type_name(q->type), q->is_shown_durable || is_declared_durable);
+        describe(r, q, queue_type_name(q->type), q->is_shown_durable);
     } else if (reply_is_address(r->name)) {
         describe(r, &(struct broker_queue){.name = r->name, .is_exclusive = true, .is_auto_delete = true},
                  "rabbit_volatile_queue", false);
@@ -99,7 +97,7 @@ void amqp10_queue_put(struct amqp10_request *r)
         strncmp(c->answer.text, "invalid arg", 11) == 0) {
         amqp10_request_fail(r, 409, "%s", c->answer.text);
     } else if (c->answers > 0) {
-        describe_declared(r, amqp10_request_flag(r, "durable", &d.is_durable) && d.is_durable);
+        describe_declared(r);
     } else if (r->name.len == 0) {
         amqp10_request_fail(r, 400, "a queue needs a name");
     } else if (span_starts_with(r->name, "amq.")) {
@@ -130,7 +128,7 @@ void amqp10_queue_get(struct amqp10_request *r)
         return;
     }
     if (c->answers > 0) {
-        describe_declared(r, false);
+        describe_declared(r);
     } else if (!reply_is_address(r->name)) {
         const struct broker_queue_declare d = {.name = r->name,
                                                .is_passive = true,

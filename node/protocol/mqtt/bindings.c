@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // The queues of subscriptions and their bindings, which have the names and arguments that RabbitMQ gives
 // them. A session's record says what it has subscribed to. The arguments are read only if there is no record.
-#include "node/base/feature.h"
 #include "node/base/steps.h"
 #include "node/broker/placement/replicas.h"
 #include "node/protocol/mqtt/client.h"
 
 #define OPTIONS_ARGUMENT "x-mqtt-subscription-opts"
 
-enum { DEDUPLICATION_WINDOW_MS = 600000, EXPIRES_MAX_S = 315360000, RETAIN_HANDLING_SHIFT = 4 };
+enum { EXPIRES_MAX_S = 315360000, RETAIN_HANDLING_SHIFT = 4 };
 
 const struct broker_queue *mqtt_queue_of(struct mqtt_client *c, const struct mqtt_terms *t)
 {
@@ -45,14 +44,7 @@ static const char *durable_type(const struct mqtt_client *c)
 static void put_durable_arguments(const struct mqtt_client *c, struct buf *to)
 {
     const struct mqtt_settings *settings = &c->service->settings;
-    const char *fallback = queue_type_name(queue_type_fallback());
-    const char *type = durable_type(c);
-    table_put_text(to, "x-queue-type", type);
-    // Unless the default limit finds the message that is to blame, a client that reconnects often loses all.
-    if (strcmp(type, fallback) != 0 &&
-        !feature_is_enabled(FEATURE_POISON_SEARCH, session_service_level(c->service->sessions))) {
-        table_put_i64(to, "x-delivery-limit", -1);
-    }
+    table_put_text(to, "x-queue-type", durable_type(c));
     if (settings->session_expiry_max_s < EXPIRES_MAX_S) {
         table_put_i64(to, "x-expires", (settings->session_expiry_max_s + INT64_C(60)) * 1000);
     }
@@ -66,11 +58,6 @@ void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
     struct buf arguments = {0};
     if (is_durable) {
         put_durable_arguments(c, &arguments);
-    }
-    // With repeated publishes enabled, every queue knows a repeated message (publish.c).
-    if ((t->options & MQTT_OPTION_QOS) == 2 &&
-        !feature_is_enabled(FEATURE_REPEATED_PUBLISHES, session_service_level(c->service->sessions))) {
-        table_put_i64(&arguments, "x-deduplication-window", DEDUPLICATION_WINDOW_MS);
     }
     mqtt_wait(c, step);
     c->request->call.redeclares_by_itself = true;

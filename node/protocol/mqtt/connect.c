@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // CONNECT and DISCONNECT. A CONNECT logs in, opens the vhost, takes over its client id (takeover.c), and is
 // then accepted.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/broker/policies/parameters.h"
 #include "node/broker/vhost_state.h"
@@ -196,9 +195,7 @@ void mqtt_connect(struct mqtt_client *c)
     const struct mqtt_packet *p = &c->request->packet;
     struct mqtt_property method;
     c->session.protocol = mqtt_session_protocol(c->version, c->session.peer.is_websocket);
-    if (!feature_is_enabled(FEATURE_MQTT, session_service_level(c->service->sessions))) {
-        mqtt_close(c, MQTT_UNAVAILABLE, "MQTT needs every node of the cluster to run 0.3.0 or later");
-    } else if (mqtt_properties_find(p->properties, MQTT_AUTH_METHOD, &method)) {
+    if (mqtt_properties_find(p->properties, MQTT_AUTH_METHOD, &method)) {
         mqtt_close(c, MQTT_BAD_AUTH_METHOD, "enhanced authentication is not supported");
     } else if (p->connect.client_id.len == 0 && c->version != MQTT_5 && !p->connect.is_clean) {
         mqtt_close(c, MQTT_BAD_CLIENT_ID, "a lasting session needs a client id");

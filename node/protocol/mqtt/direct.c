@@ -167,7 +167,6 @@ bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct q
 struct address {
     struct span vhost;
     struct span queues;  // As in struct mqtt_direct.
-    bool knows_queues;
     uint32_t node;  // It is not encoded with the message.
 };
 
@@ -239,7 +238,6 @@ static void deliver_here(struct mqtt_service *s, const struct address *address,
         m.is_large = m.message.properties.len + m.message.payload.len >= BUDGET_WINDOW_MIN;
         s->direct.messages++;
         s->direct.origin_node = address->node;
-        s->direct.knows_queues = address->knows_queues;
         s->direct.are_queues_sorted = false;
         s->direct.queues.len = 0;
         buf_span_bytes(&s->direct.queues, address->queues);
@@ -253,10 +251,8 @@ static void deliver_here(struct mqtt_service *s, const struct address *address,
 
 static void put_message(struct buf *to, const struct address *address, const struct queue_publish *m)
 {
-    if (address->knows_queues) {
-        buf_u8(to, 0);  // No vhost has an empty name.
-        buf_str32(to, address->queues);
-    }
+    buf_u8(to, 0);  // Reserved.
+    buf_str32(to, address->queues);
     buf_str8(to, address->vhost);
     buf_str8(to, m->exchange);
     buf_str8(to, m->routing_keys[0]);
@@ -268,12 +264,9 @@ static void put_message(struct buf *to, const struct address *address, const str
 
 static struct convert_message read_message(struct reader *r, uint32_t node, struct address *address)
 {
-    *address = (struct address){.vhost = reader_str8(r), .node = node};
-    if (address->vhost.len == 0) {
-        address->knows_queues = true;
-        address->queues = reader_str32(r);
-        address->vhost = reader_str8(r);
-    }
+    reader_u8(r);
+    *address = (struct address){.queues = reader_str32(r), .node = node};
+    address->vhost = reader_str8(r);
     struct convert_message m = {.exchange = reader_str8(r)};
     m.routing_key = reader_str8(r);
     m.header = reader_str32(r);
@@ -350,7 +343,7 @@ void mqtt_direct_publish(void *service, struct span vhost, const struct queue_pu
     if (m->routing_keys[0].len > MQTT_KEY_BYTES_MAX) {
         return;  // It cannot be a topic.
     }
-    const struct address address = {vhost, queues, mqtt_routes_one_way(s), s->shared->cluster.node_id};
+    const struct address address = {vhost, queues, s->shared->cluster.node_id};
     if (map_count(&s->direct.vhosts) > 0 && m->body_more.len == 0) {
         const struct convert_message whole = {m->exchange, m->routing_keys[0], m->header, .body = m->body};
         deliver_or_defer(s, &address, &whole);

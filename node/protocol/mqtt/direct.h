@@ -38,7 +38,7 @@ struct mqtt_direct {
     // The groups (u64) of the exclusive queues that have the message which is being delivered.
     struct buf queues;
     uint32_t origin_node;  // It has routed that message.
-    bool knows_queues, are_queues_sorted;
+    bool are_queues_sorted;
 };
 
 // A client as the receiver of direct messages.

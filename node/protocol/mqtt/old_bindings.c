@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Narrowing the bindings that 0.3.0 made for long filters. It did not check their keys, which end early with
-// "#", so a queue may collect messages that its user must not read.
+// Frozen: narrowing the bindings that 0.3.0 made for long filters. It did not check their keys, which end
+// early with "#", so a queue may collect messages that its user must not read.
 //
 // A stored session does not name its user. Every user counts who may have the subscription but not the key.
 // The binding is replaced if they may all have the plain key, and is otherwise removed until the client

@@ -1,5 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/base/feature.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/outbox/outbox.h"
 #include "node/queue/queue_flush.h"
@@ -161,19 +160,14 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
     b.head.value = mqtt_direct_interests(&s->direct);
     b.head.incarnation = s->shared->cluster.incarnation;
     s->peers.announce_at_ns = b.head.value != 0 ? after_ms(s, ANNOUNCE_INTERVAL_MS) : UINT64_MAX;
-    if (feature_is_enabled(FEATURE_MQTT_FILTER_REPORTS, session_service_level(s->sessions))) {
-        b.head.seed = s->direct.filters.seed;
-        b.head.report = s->direct.filters.version;
-        b.head.is_whole = !s->peers.has_announced_filters;
-        b.payload = buf_span(&s->direct.changes);
-    }
+    b.head.seed = s->direct.filters.seed;
+    b.head.report = s->direct.filters.version;
+    b.head.is_whole = !s->peers.has_announced_filters;
+    b.payload = buf_span(&s->direct.changes);
     s->peers.has_announced_filters = b.head.value != 0;
     if (round) {
         b.head.token = ++s->peers.tokens;
-        b.skips_silent = round != &s->peers.welcome && mqtt_has_standing_leases(s);
-        if (round != &s->peers.welcome && !mqtt_has_standing_leases(s)) {
-            b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
-        }
+        b.skips_silent = round != &s->peers.welcome;
         round_start(&b, round, done);
     } else {
         broadcast(&b);
@@ -200,7 +194,7 @@ static void probe_if_stalled(struct mqtt_service *s, uint32_t node)
         if (map_count(&p->probed) > 0 && map_remove(&p->probed, node)) {
             map_remove(&p->answering, node);
         }
-    } else if (!map_get(&p->probed, node) && mqtt_routes_one_way(s)) {
+    } else if (!map_get(&p->probed, node)) {
         struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FLUSH);
         b.head.token = ++p->tokens;
         if (send_to(s, node, 0, &b.head, span_str(""))) {
@@ -246,7 +240,7 @@ static void start_claim(struct mqtt_client *c, bool closes_nothing)
     struct broadcast b = broadcast_of(c->service, CLUSTER__COURIER_KIND__MQTT_CLAIM);
     b.head.token = round->token == 0 ? c->nonce : (round->token + 1) | UINT64_C(1) << 63;
     // A claim is only repeated in order to wait for such a node.
-    b.skips_silent = (round->token == 0 || closes_nothing) && mqtt_has_standing_leases(c->service);
+    b.skips_silent = round->token == 0 || closes_nothing;
     b.head.connection = c->nonce;
     b.head.value = c->request->claimed_at;
     b.head.closes_nothing = closes_nothing;
@@ -274,10 +268,6 @@ void mqtt_peers_flush(struct mqtt_client *c, struct mqtt_round *round,
                       const struct mqtt_flush_request *request)
 {
     struct mqtt_service *s = c->service;
-    if (!mqtt_routes_one_way(s)) {
-        mqtt_peers_announce(s, round, request->done);
-        return;
-    }
     struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FLUSH);
     // A visit can outlast a restart of this node, after which the counter begins anew.
     b.head.token = hash_u64(hash_u64(c->nonce) + ++s->peers.tokens) | UINT64_C(1) << 63;
@@ -384,10 +374,10 @@ static void round_note_deadline(struct mqtt_service *s, struct mqtt_round *round
 
 // ---- being visited ----
 
-// A connection that has not claimed its id yet will do so later. 0.3.0 names the claimer by the token.
+// A connection that has not claimed its id yet will do so later.
 static bool gives_way_to(const struct mqtt_client *c, const Cluster__CourierHead *claim)
 {
-    const uint64_t claimer = claim->connection != 0 ? claim->connection : claim->token;
+    const uint64_t claimer = claim->connection;
     if (c->nonce == claimer || c->state == MQTT_CHECKING) {
         return false;
     }
@@ -531,12 +521,12 @@ static bool has_failed_barrier(struct mqtt_service *s)
 
 static bool must_wait(struct mqtt_service *s, struct visit *v)
 {
-    const bool is_behind = metastore_seen(s->metastore, s->shared->cluster.worker) < v->head.index;
     if (v->head.kind == CLUSTER__COURIER_KIND__MQTT_FLUSH) {
+        const bool is_behind = metastore_seen(s->metastore, s->shared->cluster.worker) < v->head.index;
         return (is_behind && !has_failed_barrier(s)) || !has_flushed(s, v);
     }
     if (v->head.kind != CLUSTER__COURIER_KIND__MQTT_CLAIM) {
-        return is_behind;
+        return false;
     }
     const uint32_t welcomed = s->peers.welcomed_node;
     if (mqtt_round_is_running(&s->peers.welcome) && (welcomed == 0 || welcomed == v->head.asking_node)) {
@@ -596,22 +586,17 @@ static void give_up(struct mqtt_service *s, struct visit *v)
     }
 }
 
-// Interests keep their order on the way through the workers, or an old set could replace a newer one.
 static void pass_on_ready(struct mqtt_service *s)
 {
-    bool is_interest_held = false;
     const uint64_t now = mqtt_now_ns(s);
     list_each(item, &s->peers.held)
     {
         struct visit *v = list_entry(item, struct visit, link);
-        const bool is_interest = v->head.kind == CLUSTER__COURIER_KIND__MQTT_INTEREST;
-        if (!(is_interest && is_interest_held) && !must_wait(s, v)) {
+        if (!must_wait(s, v)) {
             pass_on(s, v);
         } else if (now >= v->deadline_ns) {
             give_up(s, v);
             pass_on(s, v);
-        } else {
-            is_interest_held |= is_interest;
         }
     }
 }
@@ -699,11 +684,8 @@ void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer)
 }
 
 // A node that is only silent is remembered, so that its subscribers get messages as soon as it is back.
-static bool has_ended(const struct mqtt_service *s, const struct mqtt_peer *peer, bool is_down)
+static bool has_ended(const struct mqtt_service *s, const struct mqtt_peer *peer)
 {
-    if (peer->incarnation == 0) {
-        return is_down;
-    }
     return queue_node_ends_at(s->shared->queues, peer->node_id, peer->incarnation) == 0;
 }
 
@@ -719,7 +701,7 @@ void mqtt_peers_turn(struct mqtt_service *s)
     uint64_t id;
     for (struct mqtt_peer *peer; (peer = map_next(&p->interested, &pos, &id, NULL));) {
         const bool is_down = queue_node_is_down(s->shared->queues, peer->node_id);
-        if (now >= peer->expires_ns || has_ended(s, peer, is_down)) {
+        if (now >= peer->expires_ns || has_ended(s, peer)) {
             peer_forget(s, id);
         } else {
             peer->interests = is_down ? 0 : peer->announced;

@@ -29,7 +29,7 @@ struct mqtt_round {
 // Another worker that has direct subscribers (direct.h).
 struct mqtt_peer {
     uint32_t node_id, worker;
-    uint64_t incarnation;  // Of its node. 0.3.0 does not tell it.
+    uint64_t incarnation;  // Of its node.
     uint64_t announced;    // Its interests.
     uint64_t interests;    // The same, but 0 while its node is silent.
     struct mqtt_filters
@@ -92,8 +92,7 @@ void mqtt_peers_flush(struct mqtt_client *c, struct mqtt_round *round,
                       const struct mqtt_flush_request *request);
 bool mqtt_node_has_ended(const struct mqtt_service *s, uint32_t node);  // That is certain.
 
-// Makes sure that every worker knows this worker's interests and the messages that it has sent them. Without
-// standing leases, they also get all the bindings that it knows.
+// Makes sure that every worker knows this worker's interests and the messages that it has sent them.
 void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,
                          void (*done)(struct mqtt_round *round));
 void mqtt_round_cancel(struct mqtt_service *s, struct mqtt_round *round);

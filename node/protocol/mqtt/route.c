@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Taking an MQTT message to the exchange.
-#include "node/base/feature.h"
 #include "node/connection/admit.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/protocol/mqtt/misrouted_queues.h"
@@ -138,8 +137,7 @@ enum rc mqtt_route(struct mqtt_service *s, struct span vhost, struct publisher *
         return RC_MALFORMED;
     }
     publication.is_unanswered = m->qos == 0;
-    if (m->is_deduplicated &&
-        feature_is_enabled(FEATURE_REPEATED_PUBLISHES, session_service_level(s->sessions))) {
+    if (m->is_deduplicated) {
         publication.message.repeat = m->is_repeated ? QUEUE_IS_REPEATED : QUEUE_MAY_BE_REPEATED;
     }
     struct mqtt_misrouted strays;

@@ -233,8 +233,7 @@ uint32_t mqtt_pacing_limit(const struct mqtt_service *s, uint64_t connection);
 // ---- lease.c ----
 
 bool mqtt_sees_majority(const struct mqtt_service *s);
-bool mqtt_has_majority(const struct mqtt_service *s);         // It also answers in time.
-bool mqtt_has_standing_leases(const struct mqtt_service *s);  // The cluster is at their level.
+bool mqtt_has_majority(const struct mqtt_service *s);  // It also answers in time.
 
 // ---- will.c ----
 

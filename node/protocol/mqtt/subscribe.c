@@ -460,11 +460,11 @@ static void after_announcing(struct mqtt_client *c)
     }
 }
 
-// With standing leases, every node routes by a binding as soon as that is answered.
+// Only direct subscriptions are announced. Every node routes by a binding as soon as that is answered.
 static void announce(struct mqtt_client *c)
 {
     struct mqtt_request *r = c->request;
-    if (r->has_direct || (r->packet.type == MQTT_SUBSCRIBE && !mqtt_has_standing_leases(c->service))) {
+    if (r->has_direct) {
         mqtt_wait(c, after_announcing);
         mqtt_peers_announce(c->service, &r->round, mqtt_round_done);
     } else {

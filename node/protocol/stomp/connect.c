@@ -232,8 +232,7 @@ bool stomp_connect(struct stomp_client *c, const struct stomp_frame *f)
                               (uint32_t)min_u64((uint64_t)receive_ms * BEATS_MISSED_MAX, UINT32_MAX));
     stomp_put_command(&c->conn.out, "CONNECTED");
     if (!c->service->settings->hides_server) {
-        buf_printf(&c->conn.out, "server:RabbitMQ/%s\n",
-                   rabbitmq_version_at(session_service_level(c->session.service)));
+        buf_printf(&c->conn.out, "server:RabbitMQ/%s\n", RABBITMQ_VERSION);
     }
     buf_printf(&c->conn.out, "session:%s\nheart-beat:%u,%u\nversion:%s\n", c->session_id, send_ms, receive_ms,
                version_names[c->version]);

@@ -20,7 +20,7 @@ void handle_peer_properties(struct stream_client *c, const struct stream_command
         {"information", "Warren " WARREN_VERSION ", licensed under the Apache License 2.0"},
         {"platform", "Warren"},
         {"product", "RabbitMQ"},
-        {"version", rabbitmq_version_at(broker_level(c->server->config.broker))},
+        {"version", RABBITMQ_VERSION},
     };
     const uint32_t count = sizeof(properties) / sizeof(properties[0]);
     const size_t at = client_begin_response(c, STREAM_CODE_OK);

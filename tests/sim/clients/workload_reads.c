@@ -8,7 +8,7 @@
 //
 // A route is such an answer too. There the reader publishes, and the writer must find the confirmed message
 // in the queue that it has just bound.
-#include "node/base/feature.h"
+#include "node/base/level.h"
 #include "node/base/mem.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"
@@ -472,7 +472,7 @@ static void *create(struct world *w)
         world_step_a_wall_clock(w);
     }
     if (sim_chance(reads->sim, 3)) {
-        world_hold_level(w, feature_level(FEATURE_STANDING_LEASES) - 1);
+        world_hold_level(w, CLUSTER_LEVEL_OWN - 1);
     }
     return reads;
 }

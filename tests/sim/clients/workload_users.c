@@ -3,8 +3,8 @@
 //
 // An operator adds a user, gives it permissions, and takes one of the two away again, each through any node.
 // As soon as a change is answered, the operator lists it or logs in through another node. Often a fault has
-// just hit that node, or the metadata leader too. Some seeds begin below the level of standing leases.
-#include "node/base/feature.h"
+// just hit that node, or the metadata leader too. Some seeds begin at the previous release's level.
+#include "node/base/level.h"
 #include "node/base/mem.h"
 #include "tests/sim/clients/workload.h"
 #include "tests/sim/node/clocks.h"
@@ -192,7 +192,7 @@ static void *create(struct world *w)
         world_reject_at_cuts(w);
     }
     if (sim_chance(c->sim, 3)) {
-        world_hold_level(w, feature_level(FEATURE_STANDING_LEASES) - 1);
+        world_hold_level(w, CLUSTER_LEVEL_OWN - 1);
     }
     return c;
 }

@@ -266,7 +266,7 @@ static bool comes_directly(struct mqtt_client *c, const struct mqtt_message *m)
     if (!mqtt_sources_own(&c->sources, 0) && !mqtt_sources_own(&c->sources, 1)) {
         return true;
     }
-    if (!mqtt_has_one_way(&c->ways) || !c->service->direct.knows_queues) {
+    if (!mqtt_has_one_way(&c->ways)) {
         return mqtt_old_direct_copy_counts(c, m);
     }
     return !mqtt_direct_is_queued_for(c);

@@ -239,8 +239,8 @@ static bool needs_stored_id(const struct mqtt_client *c, const struct mqtt_origi
     if (origin->source && origin->source->way == MQTT_BY_SHARED_QUEUE) {
         return false;
     }
-    if (origin->id == 0) {  // At a lower level, no message has a position.
-        return c->is_lasting && mqtt_routes_one_way(c->service);
+    if (origin->id == 0) {
+        return c->is_lasting;
     }
     // What an election repeats needs no write, since the client knows it by the first id too.
     return holder && !(origin->is_redelivered && holder->origin.fingerprint == origin->fingerprint);
@@ -618,7 +618,7 @@ void mqtt_flights_load(struct mqtt_client *c, struct span stored)
         f->state = reader_u8(&r);
         f->origin.fingerprint = reader_u64(&r);
         f->is_inherited = true;
-        f->is_stored = f->id < FIRST_SHARED_ID && mqtt_routes_one_way(c->service);
+        f->is_stored = f->id < FIRST_SHARED_ID;
         c->flights.inherited_count++;
         map_put(&c->flights.inherited, f->origin.fingerprint, c);
         list_add_tail(&c->flights.sent, &f->link);

@@ -1,22 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// Choosing among the copies of a message that was routed below the level of FEATURE_MQTT_OUTBOX.
+// Frozen: choosing among the copies of a message that a release up to 0.5.0 has left in a session's queues.
 //
-// Releases up to 0.5.0 send it by every way that leads to a session. The present subscriptions then have to
-// tell which copy counts, and can be wrong about one at QoS 0 if they have changed. At that level, a session
-// goes by these rules only until its queue for QoS 0 has delivered what it had.
-#include "node/base/feature.h"
+// Those releases sent it by every way that leads to a session. The present subscriptions then have to tell
+// which copy counts, and can be wrong about one at QoS 0 if they have changed. A session goes by these rules
+// only until its queue for QoS 0 has delivered what it had.
 #include "node/protocol/mqtt/outbox/outbox.h"
 
 enum { DELIVERED_MAX = 4096, DELIVERED_BYTES = 32 };  // Of mqtt_ways.delivered, and for each id in it.
 
-bool mqtt_routes_one_way(const struct mqtt_service *s)
-{
-    return feature_is_enabled(FEATURE_MQTT_OUTBOX, session_service_level(s->sessions));
-}
-
 void mqtt_old_copies_end(struct mqtt_client *c)
 {
-    if (c->ways.has_one_way || !mqtt_routes_one_way(c->service)) {
+    if (c->ways.has_one_way) {
         return;
     }
     if (mqtt_sources_own(&c->sources, 0) && mqtt_sources_own(&c->sources, 1)) {
@@ -116,7 +110,7 @@ bool mqtt_old_queued_copy_counts(struct mqtt_source *source, const struct mqtt_m
         is_wanted =
             (b.is_bound[0] && !b.is_bound[1]) || (b.was_bound[0] && !has_strayed_into_qos0_queue(c, m));
     } else {
-        is_wanted = b.is_bound[1] || b.was_bound[1] || (b.is_bound[0] && mqtt_routes_one_way(c->service));
+        is_wanted = b.is_bound[1] || b.was_bound[1] || b.is_bound[0];
     }
     if (!is_wanted) {
         return false;

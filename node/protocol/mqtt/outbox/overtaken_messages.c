@@ -89,7 +89,7 @@ static void note_sent(struct mqtt_client *c, uint64_t key, struct mark sent, boo
 bool mqtt_is_overtaken(struct mqtt_client *c, const struct mqtt_message *m, enum mqtt_way way,
                        bool is_former_way)
 {
-    const bool has_late_node = c->outbox && c->outbox->missed_ways != 0 && mqtt_routes_one_way(c->service);
+    const bool has_late_node = c->outbox && c->outbox->missed_ways != 0;
     if ((!has_late_node && !c->marks) || m->id.connection == 0 || m->id.serial == MQTT_WILL_SERIAL) {
         return false;
     }

@@ -29,7 +29,7 @@ uint8_t mqtt_ways_flags(const struct mqtt_ways *ways)
 void mqtt_ways_load(struct mqtt_client *c, uint8_t flags)
 {
     c->ways.leftover = flags & MQTT_LEFTOVER_WAYS;
-    c->ways.has_one_way = (flags & MQTT_HAS_ONE_WAY) && mqtt_routes_one_way(c->service);
+    c->ways.has_one_way = (flags & MQTT_HAS_ONE_WAY) != 0;
 }
 
 // ---- routing ----
@@ -46,25 +46,16 @@ static struct span stem_of(const struct broker_queue *q, const char *suffix)
     return span_of(name.ptr, name.len - 1);
 }
 
-struct narrowing {
-    struct map stems;  // Of the route's queues for QoS 1.
-    struct broker_route *route;
-    bool is_enabled;
-};
-
-static bool is_second_way(void *ctx, const struct broker_queue *q)
+// `stems` has those of the route's queues for QoS 1.
+static bool is_second_way(void *stems, const struct broker_queue *q)
 {
-    struct narrowing *n = ctx;
     const struct span stem = stem_of(q, "qos0");
-    if (stem.len == 0 || !map_get_bytes(&n->stems, stem)) {
-        return false;
-    }
-    n->route->is_cacheable &= n->is_enabled;  // The route changes with the cluster's level.
-    return n->is_enabled;
+    return stem.len > 0 && map_get_bytes(stems, stem);
 }
 
 void mqtt_ways_narrow(void *service, struct broker_route *route)
 {
+    (void)service;
     bool has_queue_0 = false;
     for (uint32_t i = 0; i < route->count && !has_queue_0; i++) {
         has_queue_0 = stem_of(route->queues[i], "qos0").len > 0;
@@ -72,18 +63,18 @@ void mqtt_ways_narrow(void *service, struct broker_route *route)
     if (!has_queue_0) {
         return;
     }
-    struct narrowing n = {.route = route, .is_enabled = mqtt_routes_one_way(service)};
-    map_init_bytes(&n.stems);
+    struct map stems;
+    map_init_bytes(&stems);
     for (uint32_t i = 0; i < route->count; i++) {
         const struct span stem = stem_of(route->queues[i], "qos1");
         if (stem.len > 0) {
-            map_put_bytes(&n.stems, stem, route);
+            map_put_bytes(&stems, stem, route);
         }
     }
-    if (map_count(&n.stems) > 0) {
-        relay_route_skip(route, is_second_way, &n);
+    if (map_count(&stems) > 0) {
+        relay_route_skip(route, is_second_way, &stems);
     }
-    map_deinit(&n.stems);
+    map_deinit(&stems);
 }
 
 // ---- changes of subscriptions ----

@@ -48,8 +48,7 @@ static inline bool mqtt_has_one_way(const struct mqtt_ways *ways)
     return ways->has_one_way;
 }
 
-bool mqtt_routes_one_way(const struct mqtt_service *s);
-// Sees to it that this becomes true, if the cluster allows it.
+// Sees to it that this becomes true.
 void mqtt_old_copies_end(struct mqtt_client *c);
 // The backlog of mqtt_backlog_add_old_copies has ended.
 void mqtt_old_copies_note_sent(struct mqtt_client *c);

@@ -108,9 +108,10 @@ void mqtt_resend_free(struct mqtt_outbox *o, struct mqtt_entry *e)
 
 void mqtt_resend_put(const struct mqtt_outbox *o, const struct mqtt_entry *e, struct buf *to)
 {
+    (void)o;
     if (e->kind == MQTT_RESEND_RETAINED) {
         mqtt_owed_put(to, &resend_of(e)->owed);
-        mqtt_refusal_put_queue(o->client, &resend_of(e)->owed, to);
+        mqtt_refusal_put_queue(&resend_of(e)->owed, to);
     }
 }
 

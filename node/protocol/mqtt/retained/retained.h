@@ -115,7 +115,7 @@ bool mqtt_has_pins(const struct mqtt_service *s);  // In any vhost.
 // Finds the pin with the lowest key above `after`. It fills in what mqtt_page_read_pinned needs.
 bool mqtt_pins_next(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *after,
                     struct mqtt_retained_head *out);
-// Whether the cluster's level and the limit of sessions allow it.
+// Whether the limit of sessions allows it.
 bool mqtt_may_pin(const struct mqtt_service *s, struct span record, const struct mqtt_key *key);
 
 // ---- retained_limits.c ----
@@ -156,8 +156,7 @@ void mqtt_retained_pin(const struct mqtt_service *s, struct meta_command *comman
 
 // Adds a writer's conditions to its last command, or returns false to end the write with RC_CONFLICT.
 typedef bool mqtt_conditions_fn(void *ctx, struct meta_command *command);
-// Stores a copy of a larger record in several commands. It needs FEATURE_MQTT_LARGE_RETAINED. `conditions`
-// may be NULL.
+// Stores a copy of a larger record in several commands. `conditions` may be NULL.
 void mqtt_retained_store_large(struct mqtt_service *s, struct span record, mqtt_conditions_fn *conditions,
                                meta_done_fn *done, void *ctx);
 // Stores a record as the parts that restored sessions have pinned, unless they exist. Its topic stays as it

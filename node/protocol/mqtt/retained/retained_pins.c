@@ -7,7 +7,6 @@
 //
 // A session stores the head, then writes the record above the parts again, and only then sends the message.
 // So a deletion that was decided before the pin either fails, or makes that write fail.
-#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/protocol/mqtt/retained/retained_index.h"
 #include <stdlib.h>
@@ -125,6 +124,5 @@ bool mqtt_pins_next(const struct mqtt_service *s, struct span vhost, const struc
 bool mqtt_may_pin(const struct mqtt_service *s, struct span record, const struct mqtt_key *key)
 {
     const struct span vhost = mqtt_record_vhost(record);
-    return feature_is_enabled(FEATURE_MQTT_OUTBOX, session_service_level(s->sessions)) &&
-           (retained_is_pinned(s, vhost, key) || !mqtt_sessions_are_overfull(s, vhost, record.len));
+    return retained_is_pinned(s, vhost, key) || !mqtt_sessions_are_overfull(s, vhost, record.len);
 }

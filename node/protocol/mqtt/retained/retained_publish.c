@@ -4,7 +4,6 @@
 // A message is stored before it is routed, and stays in the input meanwhile. One command also stores the
 // retained messages that have arrived behind it, so a burst costs one round trip, and keeps its order among
 // the client's other packets. The command fails if a later connection has taken the client id.
-#include "node/base/feature.h"
 #include "node/base/retry.h"
 #include "node/protocol/mqtt/client.h"
 
@@ -35,10 +34,7 @@ static enum mqtt_room batch_add(struct batch *b, const struct mqtt_message *m)
     const size_t bytes = b->records.len - at - sizeof(uint32_t);
     buf_patch_u32(&b->records, at, (uint32_t)bytes);
     enum mqtt_room room = MQTT_HAS_ROOM;
-    if (m->payload.len > 0 && bytes > META_PAYLOAD_MAX &&
-        !feature_is_enabled(FEATURE_MQTT_LARGE_RETAINED, session_service_level(s->sessions))) {
-        room = MQTT_HAS_NO_ROOM;
-    } else if (m->payload.len > 0) {
+    if (m->payload.len > 0) {
         room = mqtt_retained_reserve(s, &b->reservation, vhost, m->topic, bytes, true);
     }
     if (room == MQTT_HAS_ROOM) {

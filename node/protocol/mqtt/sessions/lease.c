@@ -4,18 +4,12 @@
 // A new connection waits MQTT_ROUND_TIMEOUT_MS for a silent node, and then writes the record of its client
 // id. A PUBLISH may have passed the gate long before it is handled, so the worker passes it again. A ticket
 // covers all publishes for somewhat less than that time, minus that of a lease if one may have proven it.
-#include "node/base/feature.h"
 #include "node/base/retry.h"
 #include "node/protocol/mqtt/client.h"
 
 enum { LEASE_MS = MQTT_ROUND_TIMEOUT_MS - 500 };
 enum { REUSE_MS = LEASE_MS - METASTORE_LEASE_MS };  // For a ticket that a lease may have proven.
 static_assert(REUSE_MS > 0, "a standing lease ends in time");
-
-bool mqtt_has_standing_leases(const struct mqtt_service *s)
-{
-    return feature_is_enabled(FEATURE_STANDING_LEASES, session_service_level(s->sessions));
-}
 
 // The gate itself finds out only when somebody enters it.
 bool mqtt_sees_majority(const struct mqtt_service *s)

@@ -14,7 +14,6 @@
 // At most one write is under way, and it stores all changes so far.
 #include "metastore/visible.h"
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/protocol/mqtt/outbox/outbox.h"
@@ -55,9 +54,7 @@ void mqtt_session_withdraw_will(struct mqtt_client *c)
 // Every worker of every node has a copy of the record, so a will is charged as a persistent session is.
 static bool can_store_will(const struct mqtt_client *c)
 {
-    return c->session_state.will.len > 0 &&
-           feature_is_enabled(FEATURE_MQTT_STORED_WILLS, session_service_level(c->service->sessions)) &&
-           !mqtt_sessions_are_full(c->service, c->session.vhost_name);
+    return c->session_state.will.len > 0 && !mqtt_sessions_are_full(c->service, c->session.vhost_name);
 }
 
 void mqtt_session_begin(struct mqtt_client *c, bool needs_record)
@@ -292,7 +289,7 @@ void mqtt_session_load(struct mqtt_client *c, const struct mqtt_session_record *
     }
     mqtt_outbox_load(c, record->outbox);
     mqtt_marks_load(c, record);
-    if ((record->flags & MQTT_LACKS_FLIGHTS) && mqtt_routes_one_way(c->service)) {
+    if (record->flags & MQTT_LACKS_FLIGHTS) {
         mqtt_resend_add_unstored(c);
     }
 }

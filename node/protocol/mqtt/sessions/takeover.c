@@ -13,7 +13,6 @@
 //
 // session_state.c says which connections can do without a record.
 #include "metastore/result_text.h"
-#include "node/base/feature.h"
 #include "node/protocol/mqtt/client.h"
 #include <stdio.h>
 
@@ -171,10 +170,7 @@ static void load(struct mqtt_client *c)
         mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
         return;
     }
-    c->takeover.succession =
-        feature_is_enabled(FEATURE_CONSUMER_SUCCESSION, session_service_level(c->service->sessions))
-            ? own->version
-            : 0;
+    c->takeover.succession = own->version;
     mqtt_session_load(c, &record);
     mqtt_subscriptions_resume(c);
 }

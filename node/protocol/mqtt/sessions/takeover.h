@@ -34,7 +34,7 @@ static inline enum mqtt_successor mqtt_takeover_successor(const struct mqtt_take
 }
 
 // The version of the record that it began with. A later connection has a higher one. It is 0 if the session
-// is not lasting, or the cluster's level is too low.
+// is not lasting.
 static inline uint64_t mqtt_takeover_succession(const struct mqtt_takeover *t)
 {
     return t->succession;

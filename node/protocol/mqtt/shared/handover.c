@@ -196,7 +196,7 @@ bool mqtt_handover_begin(const struct mqtt_origin *origin, const struct mqtt_mes
     const struct span vhost = c->session.vhost_name;
     const size_t bytes = m->properties.len + m->payload.len;
     bool is_received;
-    if (!mqtt_routes_one_way(c->service) || mqtt_flight_inherited_qos(c, origin, &is_received) > 0 ||
+    if (mqtt_flight_inherited_qos(c, origin, &is_received) > 0 ||
         (c->is_lasting && mqtt_sessions_are_overfull(c->service, vhost, bytes))) {
         return false;
     }
@@ -440,6 +440,6 @@ void mqtt_handovers_put(struct mqtt_client *c, struct buf *to, struct buf *guard
                                        .record = buf_span(&h->stored),
                                        .queue = buf_span(&h->queue)};
         mqtt_owed_put(to, &owed);
-        mqtt_refusal_put_queue(c, &owed, to);
+        mqtt_refusal_put_queue(&owed, to);
     }
 }

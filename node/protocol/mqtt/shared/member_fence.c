@@ -99,7 +99,7 @@ bool mqtt_fence_holds(struct mqtt_source *source, const struct queue_message *m,
         return false;
     }
     const bool has_earlier = source->fence && !list_is_empty(&source->fence->held);
-    if (!has_earlier && !(needs_fence && mqtt_routes_one_way(c->service))) {
+    if (!has_earlier && !needs_fence) {
         return false;
     }
     struct mqtt_fence *f = fence_of(source);

@@ -2,7 +2,6 @@
 // A dead letter enters its queue as one from a backup does, so the queue applies its own exchange, routing
 // key and strategy. The message keeps its flight meanwhile, and so stays in a lasting session if the node
 // dies.
-#include "node/base/feature.h"
 #include "node/base/moves.h"
 #include "node/base/retry.h"
 #include "node/protocol/mqtt/client.h"
@@ -74,10 +73,9 @@ void mqtt_refusal_prepare(struct mqtt_client *c, uint64_t fingerprint, struct sp
     mqtt_charge_withheld(c);
 }
 
-void mqtt_refusal_put_queue(const struct mqtt_client *c, const struct mqtt_owed *owed, struct buf *to)
+void mqtt_refusal_put_queue(const struct mqtt_owed *owed, struct buf *to)
 {
-    if (owed->fingerprint != 0 && owed->queue.len > 0 &&
-        feature_is_enabled(FEATURE_MQTT_SHARED_ORIGINS, session_service_level(c->service->sessions))) {
+    if (owed->fingerprint != 0 && owed->queue.len > 0) {
         mqtt_owed_put(to, &(struct mqtt_owed){.filter_hash = MQTT_OWED_QUEUE,
                                               .rounds = 1,
                                               .fingerprint = owed->fingerprint,

@@ -29,6 +29,6 @@ bool mqtt_refusal_begin(struct mqtt_client *c, uint64_t fingerprint, uint16_t pa
 void mqtt_refusal_cancel(struct mqtt_client *c,
                          uint64_t fingerprint);  // The client has accepted the message.
 // Appends the entry that names the queue of a stored message, since its subscription may end before it does.
-void mqtt_refusal_put_queue(const struct mqtt_client *c, const struct mqtt_owed *owed, struct buf *to);
+void mqtt_refusal_put_queue(const struct mqtt_owed *owed, struct buf *to);
 void mqtt_refusals_turn(struct mqtt_client *c);
 void mqtt_refusals_end(struct mqtt_client *c);  // The client is closed. Its dead letters are still sent.

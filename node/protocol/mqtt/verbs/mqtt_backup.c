@@ -6,7 +6,6 @@
 // their keys, and their cursor names the kind, the next part and the number of parts. The messages that
 // they have pinned come last, since parts without a pin are deleted. Their cursor is "p" and the last key.
 #include "metastore/result_text.h"
-#include "node/base/feature.h"
 #include "node/base/slice.h"
 #include "node/mgmt/backup/backup.h"
 #include "node/protocol/mqtt/client.h"
@@ -238,36 +237,6 @@ static bool is_head(struct span record, struct mqtt_retained_head *head)
     return mqtt_retained_head_read(record, head) && head->parts_key.len > 0;
 }
 
-static bool has_pin(const struct mqtt_batch *b, struct span record)
-{
-    struct mqtt_retained_head head;
-    struct mqtt_session_record session;
-    if (b->kind != MQTT_SESSIONS || !mqtt_session_record_read(record, &session)) {
-        return is_head(record, &head);
-    }
-    struct reader r = reader_of(session.outbox);
-    for (struct mqtt_owed owed; mqtt_owed_next(&r, &owed);) {
-        if (mqtt_owed_pins(&owed, &head)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static enum feature feature_for(const struct mqtt_batch *b)
-{
-    for (struct reader r = reader_of(b->records); reader_left(&r) > 0;) {
-        const struct span record = reader_str32(&r);
-        if (has_pin(b, record)) {
-            return FEATURE_MQTT_OUTBOX;
-        }
-        if (record.len > META_PAYLOAD_MAX) {
-            return FEATURE_MQTT_LARGE_RETAINED;
-        }
-    }
-    return FEATURE_MQTT;
-}
-
 static void restore_some(void *ctx)
 {
     struct restoring *s = ctx;
@@ -337,9 +306,6 @@ static void restore_mqtt(struct mgmt_request *r)
     if (!mqtt_batch_read(json_attachment(r->request), &batch) ||
         !span_equal(batch.vhost, span_str(broker_vhost_info(request_vhost(r))->name))) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another vhost");
-    } else if (!feature_is_enabled(feature_for(&batch), session_service_level(service->sessions))) {
-        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
-                  "they cannot be restored until every node of the cluster runs this version of Warren");
     } else {
         struct restoring *s = mem_alloc(sizeof(*s));
         *s = (struct restoring){

@@ -119,10 +119,7 @@ void super_streams_put(struct http_request *r)
     }
     add_option(r, operation, "partitions");
     add_option(r, operation, "binding-keys");
-    json_t *arguments = json_object_get(r->json, "arguments");
-    if (!json_is_object(arguments) || json_object_size(arguments) > 0) {  // Release 0.2.0 lacks the option.
-        add_option(r, operation, "arguments");
-    }
+    add_option(r, operation, "arguments");
     if (json_is_string(node)) {  // That node declares the partitions.
         json_object_set_new(operation, "node", json_deep_copy(node));
     }

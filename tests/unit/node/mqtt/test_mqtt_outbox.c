@@ -1,22 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What an MQTT session gets, and in which order, while its subscriptions change and after a reconnect.
 // links: world
-#include "node/base/feature.h"
 #include "tests/unit/node/mqtt/mqtt_hub.h"
-
-static void *configure_held(struct world *w)
-{
-    world_hold_level(w, feature_level(FEATURE_MQTT_OUTBOX) - 1);
-    return fixture_configure(w);
-}
-
-static void begin_at_the_previous_level(void)
-{
-    static const struct world_workload WORKLOAD = {.name = "test", .create = configure_held};
-    memset(&fixture, 0, sizeof(fixture));
-    fixture.nodes = 3;
-    fixture.world = world_begin(1, &WORKLOAD);
-}
 
 // ---- changes of subscriptions ----
 
@@ -639,34 +624,6 @@ START_TEST(qos0_messages_that_wait_behind_retained_ones_outlast_the_connection)
 }
 END_TEST
 
-// ---- upgrades ----
-
-// Below that level, a message for both queues is in both. With _i, the client is connected when it rises.
-START_TEST(messages_from_before_and_after_the_rise_of_the_level_come_once)
-{
-    begin_at_the_previous_level();
-    struct peer *hub = open_hub(1, 0), *publisher = mqtt_open((struct login){.node = 3});
-    subscribe(hub, "a/#", 0);
-    subscribe(hub, "a/b", 1);
-    if (_i == 0) {
-        hang_up(hub);
-    }
-    publish_numbers(publisher, "a/b", 0, 300, 1);
-    run_verb("set_global_parameter", "warren_hold_level", "false");
-    publish_numbers(publisher, "a/b", 300, 310, 1);
-    hub = _i == 0 ? open_hub(2, 0) : hub;
-    expect_numbers(hub, 0, 310);
-
-    subscribe(hub, "a/+", 0);
-    subscribe(hub, "a/#", 1);
-    run_verb("pause_queue", QUEUE_1, NULL);  // A copy at QoS 0 would now come first.
-    publish_numbers(publisher, "a/b", 310, 320, 1);
-    run_verb("resume_queue", QUEUE_1, NULL);
-    expect_numbers(hub, 310, 320);
-    fixture_end();
-}
-END_TEST
-
 int main(void)
 {
     TCase *tests = tcase_create("mqtt_outbox");
@@ -691,7 +648,6 @@ int main(void)
     tcase_add_loop_test(tests, nothing_overtakes_the_unacknowledged_messages_of_a_paused_queue, 0, 4);
     tcase_add_test(tests, a_large_retained_message_keeps_its_place_behind_one_that_is_gone);
     tcase_add_loop_test(tests, qos0_messages_that_wait_behind_retained_ones_outlast_the_connection, 0, 2);
-    tcase_add_loop_test(tests, messages_from_before_and_after_the_rise_of_the_level_come_once, 0, 2);
     tcase_add_loop_test(tests, later_messages_do_not_take_the_place_of_those_that_are_gone, 0, 16);
     tcase_add_test(tests, a_backlog_ends_at_the_same_message_after_its_node_has_failed);
     tcase_add_loop_test(tests, a_silent_node_delays_no_change_of_the_qos_and_its_messages_keep_their_order, 0,
