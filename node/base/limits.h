@@ -33,8 +33,6 @@ enum {
     LIMIT_CONNECTION_OUTPUT_BYTES = 1 << 20,
     // One read of a client's socket.
     LIMIT_CONNECTION_READ_BYTES = 256 << 10,
-    // Bytes of deliveries to a remote consumer, not yet taken by its client's socket (decision 9), beside one message.
-    LIMIT_REMOTE_CONSUMER_WINDOW = 1 << 20,
     // Messages one checkout moves in one apply (decision 9).
     LIMIT_CHECKOUT_MESSAGES = 512,
     // A leader sends at most this many messages whose assignment is not committed, and for at most this long

@@ -44,7 +44,7 @@ struct queue_message {
     uint32_t delivery_count;  // Failed deliveries before (x-delivery-count).
     bool was_delivered;     // Redelivered too: it came back as QUEUE_UNSEEN, or was dead-lettered after a delivery.
     bool is_last;           // From a log: as far as is known, no message follows it yet.
-    bool has_foreign_counts;  // Both counts are from earlier queues. Never set without FEATURE_MQTT_OUTBOX.
+    bool has_foreign_counts;  // Both counts are from earlier queues.
     uint32_t origin_node;   // Through which it was published, or 0 if that is not known.
     uint64_t position;      // See queue_position.h.
     uint64_t follows;       // A position in the other queue of its pair (queue_pair.h), or 0.
@@ -79,7 +79,7 @@ enum queue_settle {
     QUEUE_UNSEEN,    // No client can have seen the delivery: it goes back to its place and no count changes.
     QUEUE_REJECT,    // basic.reject without requeue: as QUEUE_DISCARD, and the dead letter shows a failed delivery.
     QUEUE_WITHHELD,  // As QUEUE_UNSEEN, and it is not marked as redelivered. Only for queue_credit.h.
-    QUEUE_OVERDUE,   // The consumer has timed out. Only in the log, with FEATURE_POISON_SEARCH.
+    QUEUE_OVERDUE,   // The consumer has timed out. Only in the log.
     QUEUE_ABANDON,   // The client has gone: all that the consumer holds returns as at a close. Never in the log.
     // As QUEUE_UNSEEN, for a delivery that waits unsent when the session is about to be closed. It and all later ones
     // return with the close, and so keep their place behind the earlier ones. Never in the log.
@@ -137,7 +137,7 @@ struct queue_callbacks {
     // redelivered message on. That message goes back unseen when the session ends. May be NULL.
     bool (*is_leaving)(void *ctx, struct queue_session *s);
     // Whether the consumer is the single active one. It is called some time after consume_done, after each change, and
-    // again after an election. Needs FEATURE_ACTIVITY_NOTICES and a queue that is no log. May be NULL.
+    // again after an election. Needs a queue that is no log. May be NULL.
     void (*activity)(void *ctx, struct queue_session *s, uint32_t consumer, bool is_active);
 };
 
@@ -178,8 +178,8 @@ enum queue_restored {
     QUEUE_RESTORED_RETRY,        // Its delay is that of a delayed retry.
     QUEUE_RESTORED_IDS,          // It is no message. Its body has ids for deduplication, as queue_scan_ids gives them.
     QUEUE_RESTORED_DEAD_LETTER,  // Plus its enum message_death_reason.
-    QUEUE_RESTORED_DEFERRED = 32,  // As a retry, under the token in its headers. Needs FEATURE_DEFERRAL_TOKENS.
-    QUEUE_RESTORED_WITH_DEADLINE,  // It is ready, and the queue's TTL does not apply. Needs FEATURE_MOVED_DEADLINES.
+    QUEUE_RESTORED_DEFERRED = 32,  // As a retry, under the token in its headers.
+    QUEUE_RESTORED_WITH_DEADLINE,  // It is ready, and the queue's TTL does not apply.
     QUEUE_RESTORED_COPY,           // Only in the log of a passive queue, and never from a session.
 };
 
@@ -198,20 +198,20 @@ struct queue_publish {
     const struct span *routing_keys;  // First is the published one; bcc[i] marks those hidden from consumers.
     const bool *bcc;                  // May be NULL.
     uint32_t routing_keys_count;
-    struct span header;               // In any encoding (message.h). A tag needs FEATURE_MESSAGE_ENCODINGS.
+    struct span header;               // In any encoding (message.h).
     struct span annotations;          // As in struct stored_message; empty for a client's message.
     struct span body;                 // May come in two pieces:
     struct span body_more;            // ... continued.
     int64_t expiry_ms;                // Per-message TTL, -1 none.
-    int64_t delay_ms;                 // It becomes ready after this long; 0: at once. Needs FEATURE_DELAYS.
+    int64_t delay_ms;                 // It becomes ready after this long; 0: at once.
     uint64_t route_version;           // The broker_version by which it was routed. 0 stands for the present one.
     uint64_t follows;                 // As in struct queue_message. Only the session sets it.
     uint8_t priority;                 // 0..255; has_priority false: absent.
-    uint8_t restored;                 // enum queue_restored. Needs FEATURE_EXACT_RESTORE.
-    uint8_t repeat;                   // enum queue_repeat. Needs FEATURE_REPEATED_PUBLISHES.
+    uint8_t restored;                 // enum queue_restored.
+    uint8_t repeat;                   // enum queue_repeat.
     bool has_priority;
     bool is_persistent;
-    bool is_timed;                    // `delay_ms` counts from 1970. Needs FEATURE_EXACT_DELIVERY_TIMES.
+    bool is_timed;                    // `delay_ms` counts from 1970.
     bool skips_deduplication;         // Its message-id is neither checked nor remembered.
     bool is_retried;                  // The sender keeps it if it is refused, so reject-publish-dlx makes no dead letter.
     bool is_flood;                    // Its publisher has many unanswered ones, so others may go first.
@@ -240,10 +240,10 @@ struct queue_consume {
     bool is_single_active;  // The queue has a single active consumer, whose successor must continue in order.
     int32_t priority;
     struct span tag;        // For listings.
-    bool has_timeout;       // x-consumer-timeout, which overrides the queue's setting. Needs FEATURE_CONSUMER_TIMEOUTS.
+    bool has_timeout;       // x-consumer-timeout, which overrides the queue's setting.
     uint64_t timeout_ms;
     // Unless 0, the consumer takes over from those with the same tag and no higher number. Their sessions end, and it gets
-    // what has come back in the order of the queue. It is refused if one has a higher number. Needs FEATURE_CONSUMER_SUCCESSION.
+    // what has come back in the order of the queue. It is refused if one has a higher number.
     uint64_t succession;
     struct span arguments;  // The whole table of basic.consume, for queue types that have arguments of their own.
     struct span queue_name;
@@ -337,7 +337,7 @@ static inline unsigned queue_failed_condition(unsigned conditions, const struct 
 }
 
 // As queue_info_get, before the queue is deleted. The answer comes when the dead letters that wait have been forwarded. It comes
-// anyway after 5 s, or when none has left for a second. With FEATURE_DELETION_HOLDS, counts that meet the `conditions` mean
+// anyway after 5 s, or when none has left for a second. Counts that meet the `conditions` mean
 // that the queue is deleted, and only its record is left. After an error, that may or may not be so.
 void queue_info_forwarded(struct queue_service *q, const struct queue_target *t, unsigned conditions, uint32_t timeout_ms,
                           queue_info_fn *done, void *ctx);

@@ -2,7 +2,7 @@
 // Lets a channel change how much a running consumer gets, so that several consumers can share one prefetch
 // count (docs/internals/queue-sessions.md, "A shared prefetch count").
 //
-// Only for consumers that acknowledge, with FEATURE_CONSUMER_CREDIT. The credit of AMQP 1.0 begins with
+// Only for consumers that acknowledge. The credit of AMQP 1.0 begins with
 // queue_session_revoke. Otherwise the queue must run on the shared state machine, and a
 // consumer runs by its prefetch count until the `admits` callback of queue.h refuses a delivery. From then on
 // it gets only what it is granted. Thread: the session's worker.

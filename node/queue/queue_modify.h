@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A settle that also changes the message, as the outcome `modified` of AMQP 1.0 does.
 //
-// Only for a queue that is no log, with FEATURE_MODIFYING_SETTLES. A classic queue ignores the change.
+// Only for a queue that is no log. A classic queue ignores the change.
 // Thread: the session's worker.
 #pragma once
 #include "node/queue/queue.h"
@@ -18,5 +18,5 @@ void queue_session_modify(struct queue_session *s, uint32_t consumer, uint64_t f
 enum { QUEUE_TOKEN_BYTES_MAX = 256, QUEUE_CLAIM_TOKENS_MAX = 256 };  // Both as in RabbitMQ.
 
 // The consumer gets the messages that are deferred under these tokens, before any other and as its credit
-// allows. Each token has a u16 length. Needs FEATURE_DEFERRAL_TOKENS, and is charged like a modification.
+// allows. Each token has a u16 length. It is charged like a modification.
 void queue_session_claim(struct queue_session *s, uint32_t consumer, struct span tokens);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Pausing and resuming a quorum or classic queue (docs/reference/pause-and-rate.md). It needs
-// FEATURE_QUEUE_PAUSE. Thread: the worker that owns the queue's group, on the node that leads it.
+// Pausing and resuming a quorum or classic queue (docs/reference/pause-and-rate.md).
+// Thread: the worker that owns the queue's group, on the node that leads it.
 #pragma once
 #include "node/queue/queue.h"
 

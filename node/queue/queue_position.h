@@ -5,7 +5,7 @@
 // is delivered, no earlier one of its priority is ready any more. That holds across elections and restarts.
 //
 // The position 0 says nothing. It is that of a message which may overtake others, by a raised priority or by
-// its group, and of every message until FEATURE_MQTT_OUTBOX is enabled.
+// its group.
 #pragma once
 #include <stdint.h>
 

@@ -117,7 +117,7 @@ uint64_t queue_scan_damaged(const struct queue_scan *s);   // Messages that were
 // When the scan was opened.
 struct queue_scan_mark {
     uint64_t term;    // The leader's.
-    uint64_t stored;  // How many messages the queue had ever stored (FEATURE_QUEUE_ACCOUNTS).
+    uint64_t stored;  // How many messages the queue had ever stored.
     bool is_covered;  // With `gives_arrivals`: the leader remembers every arrival that was asked for.
 };
 struct queue_scan_mark queue_scan_mark(const struct queue_scan *s);

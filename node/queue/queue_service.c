@@ -17,7 +17,6 @@
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/queue_pair.h"
 #include "node/queue/queue_turn.h"
-#include "node/queue/wire/queue_legacy.h"
 #include <stdlib.h>
 
 // Sessions send QUEUE_ITEM_INFO too (queue_silence.c). Their counters never reach this bit, which every question's token has.
@@ -60,14 +59,6 @@ struct queue_node *queue_service_node(struct queue_service *q, uint32_t node)
 
 // ---- arriving ------------------------------------------------------------------------------------------------------
 
-static void forward(struct queue_lane *lane, const struct queue_item *item)
-{
-    const bool is_legacy = item->type == QUEUE_ITEM_DELIVER && item->credit == 0;
-    if (!is_legacy || !queue_legacy_drop(lane, item)) {
-        queue_lane_forward(lane, item);
-    }
-}
-
 static void receive(struct queue_service *q, struct span items)
 {
     host_forget_time(q->config.host);  // As in queue_service_turn.
@@ -84,7 +75,7 @@ static void receive(struct queue_service *q, struct span items)
                                 : queue_session_id_worker(item.session);
         if (worker != q->config.worker) {
             if (worker < q->config.workers) {
-                forward(queue_lane_to(&q->lanes, q->config.node_id, worker), &item);
+                queue_lane_forward(queue_lane_to(&q->lanes, q->config.node_id, worker), &item);
             } else {
                 q->metrics.bad_items++;
             }

@@ -45,8 +45,8 @@ enum queue_group_by {
 
 enum { QUEUE_RATE_MAX = 1000000, QUEUE_RATE_PERIOD_DEFAULT_MS = 1000, QUEUE_RATE_PERIOD_MAX_MS = 86400000 };
 
-// The settings that most queues lack: those that restrict which message may be delivered and when, which need
-// FEATURE_QUEUE_RULES, and the options. They are kept apart, so that other queues do not pay for their
+// The settings that most queues lack: those that restrict which message may be delivered and when, and the
+// options. They are kept apart, so that other queues do not pay for their
 // memory.
 struct queue_rules {
     uint32_t rate;            // Deliveries in each period.

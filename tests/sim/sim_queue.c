@@ -202,10 +202,10 @@ static void tell_holders(struct sim *s, const struct queue_replica *r)
         const struct queue_client_consumer *k = q ? map_get(&q->consumers, c->id) : NULL;
         sim_log(s,
                 "  consumer %u of session %llu of node %u (%llu) holds %u up to %llu, cancelled %d; server "
-                "%d cursor %llu sent %llu",
+                "%d cursor %llu",
                 c->id, (unsigned long long)id.counter, id.node, (unsigned long long)id.incarnation, c->held,
                 (unsigned long long)c->next_number - 1, c->is_cancelled, at != NULL,
-                at ? (unsigned long long)at->cursor : 0, at ? (unsigned long long)(at->sent - at->taken) : 0);
+                at ? (unsigned long long)at->cursor : 0);
         const struct channel *o = q ? q->head.ctx : NULL;
         sim_log(s, "  channel %u: ended %d broken %d, holds %u", o ? o->number : 0, o ? o->is_ended : 0,
                 o ? o->is_broken : 0, o ? (unsigned)(o->held.len / sizeof(struct held)) : 0);

@@ -27,7 +27,6 @@ const struct queue_traits classic_traits = {
     .has_delays = true,
     .default_engine = QUEUE_ENGINE_SOLO,
     .other_engine = QUEUE_ENGINE_RAFT,
-    .feature = FEATURE_CLASSIC_QUEUES,
     .can_be_temporary = true,
     .delete_flags = QUEUE_DELETE_FLAGS_CHECKED,
     .has_exclusive_consumers = true,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A session's requests to attach to its queue's leader.
-#include "node/queue/wire/queue_legacy.h"
+#include "node/queue/wire/queue_parts.h"
 
 // A get that has its answer waits for its turn like any delivery, however long that takes.
 static bool awaits_answer(const struct queue_session *s)
@@ -61,10 +61,9 @@ void queue_session_attach(struct queue_session *s, const struct queue_place *pla
     uint32_t pos = 0, count = 0;
     struct queue_client_consumer *c;
     while ((c = map_next(&s->consumers, &pos, NULL, NULL)) != NULL) {
-        c->taken = c->told = 0;
         c->wants_resume = false;
         c->resumed_at = 0;
-        struct queue_cursor_wire w = {.last = c->last, .waiting = c->waiting, .consumer = c->id};
+        struct queue_cursor_wire w = {.last = c->last, .consumer = c->id};
         buf_bytes(scratch, &w, sizeof(w));
         count++;
     }

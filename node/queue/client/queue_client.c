@@ -7,11 +7,10 @@
 // Nothing leaves the pending list before it was applied, so a new attach only sets the marks back, to what the leader has.
 //
 // Answers: queue_client_in.c. Where the leader is: queue_link.c.
-#include "node/base/feature.h"
 #include "node/message/delivery_time.h"
 #include "node/queue/queue_held_end.h"
 #include "node/queue/queue_pair.h"
-#include "node/queue/wire/queue_legacy.h"
+#include "node/queue/wire/queue_parts.h"
 #include "proto/record.h"
 #include <stdlib.h>
 
@@ -175,14 +174,12 @@ static const struct queue_publish *with_delivery_time(const struct queue_session
         !message_read_delivery_time(p->header, p->body, &time_ms) || time_ms == 0) {
         return p;
     }
-    const uint32_t level = queue_service_level(s->service);
-    const int64_t delay_ms = time_ms - host_time_ms(s->service->config.host);
-    if (delay_ms <= p->delay_ms || !feature_is_enabled(FEATURE_DELAYS, level)) {
+    if (time_ms - host_time_ms(s->service->config.host) <= p->delay_ms) {
         return p;
     }
     *timed = *p;
-    timed->is_timed = feature_is_enabled(FEATURE_EXACT_DELIVERY_TIMES, level);
-    timed->delay_ms = timed->is_timed ? time_ms : delay_ms;
+    timed->is_timed = true;
+    timed->delay_ms = time_ms;
     return timed;
 }
 
@@ -214,7 +211,7 @@ uint16_t queue_client_control_flags(const struct queue_session *s)
 {
     uint16_t flags = s->head.is_transactional ? QUEUE_FLAG_TRANSACTIONAL : 0;
     const bool is_stopped = s->end_cause == QUEUE_END_PLANNED_STOP || s->end_cause == QUEUE_END_LINK_STOPPED;
-    if (s->is_closing && is_stopped && feature_is_enabled(FEATURE_ROOM_FOR_RETURNS, queue_service_level(s->service))) {
+    if (s->is_closing && is_stopped) {
         flags |= QUEUE_FLAG_IS_STOPPED;
     }
     return flags;
@@ -263,13 +260,11 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
     consumer->is_single_active = c->is_single_active;
     consumer->prefetch = c->is_no_ack ? 0 : c->prefetch;
     consumer->has_credit = c->is_no_ack || c->prefetch == 0;
-    struct queue_consume known = *c;
-    known.has_timeout = c->has_timeout && feature_is_enabled(FEATURE_CONSUMER_TIMEOUTS, queue_service_level(s->service));  // An older leader would refuse it.
     struct buf body = {0};
-    queue_command_checkout(&body, &known);
+    queue_command_checkout(&body, c);
     uint16_t flags =
         (uint16_t)((c->is_no_ack ? QUEUE_FLAG_NO_ACK : 0) | (c->is_exclusive ? QUEUE_FLAG_EXCLUSIVE : 0) |
-                   (known.has_timeout ? QUEUE_FLAG_HAS_TIMEOUT : 0) |
+                   (c->has_timeout ? QUEUE_FLAG_HAS_TIMEOUT : 0) |
                    (c->succession != 0 ? QUEUE_FLAG_HAS_SUCCESSION : 0));
     queue_client_push(s, QUEUE_COMMAND_CHECKOUT, flags, c->consumer, buf_span(&body));
     buf_deinit(&body);
@@ -297,7 +292,7 @@ static void session_cancel(struct queue_session *s, uint32_t consumer)
         return;
     }
     c->is_cancelling = true;
-    if (c->is_single_active && c->is_ready && feature_is_enabled(FEATURE_ACTIVITY_NOTICES, queue_service_level(s->service))) {
+    if (c->is_single_active && c->is_ready) {
         // The deliveries that are on their way arrive before the answer to this empty settle. The hand-over follows it.
         const uint32_t ranges = 0;
         queue_client_push(s, QUEUE_COMMAND_SETTLE, 0, consumer, span_of(&ranges, sizeof(ranges)));
@@ -344,13 +339,12 @@ static void session_taken(struct queue_session *s, uint32_t consumer, uint64_t b
         c->sizes_count--;
         c->carry -= size;
         c->waiting -= size;
-        c->taken += size;
         c->uncredited++;
     }
     if (c->sizes_count == 0) {
         c->carry = 0;  // Frames counted with the bodies.
     }
-    if (queue_legacy_owes_taken(s, c) || (c->has_credit && c->uncredited >= QUEUE_CREDIT_STEP)) {
+    if (c->has_credit && c->uncredited >= QUEUE_CREDIT_STEP) {
         queue_session_mark_consumer(s, c);
     }
 }
@@ -532,8 +526,7 @@ static void send_resume(struct queue_session *s, struct queue_client_consumer *c
 {
     c->wants_resume = false;
     c->resumed_at = queue_service_now(s->service);
-    c->taken = c->told = 0;
-    struct queue_cursor_wire w = {.last = c->last, .waiting = c->waiting, .consumer = c->id};
+    struct queue_cursor_wire w = {.last = c->last, .consumer = c->id};
     if (s->server) {
         queue_server_resume(s->server, &w);
         return;
@@ -565,7 +558,6 @@ static void flow_control(struct queue_session *s)
         if (c->wants_resume) {
             send_resume(s, c);
         }
-        queue_legacy_send_taken(s, c);
         queue_credit_send(s, c);
     }
     if (s->is_pause_dirty) {

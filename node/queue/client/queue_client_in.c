@@ -3,11 +3,10 @@
 //
 // Every answer names the attach it belongs to; those of an earlier one are dropped, since the new attach tells the same
 // and more. Call backs may use the session in any way, closing included: a session is freed in a turn only.
-#include "node/base/feature.h"
 #include "node/base/rare.h"
 #include "node/base/retry.h"
 #include "node/queue/queue_pair.h"
-#include "node/queue/wire/queue_legacy.h"
+#include "node/queue/wire/queue_parts.h"
 #include <stdlib.h>
 
 static bool is_current(const struct queue_session *s, uint32_t attach)
@@ -140,15 +139,11 @@ void queue_client_timed_out(struct queue_session *s, uint32_t attach, const stru
         holder->overdue = through;
     }
     const bool is_news = c && !c->is_cancelling;
-    if (is_news && c->id != 0 && feature_is_enabled(FEATURE_ACTIVITY_NOTICES, queue_service_level(s->service))) {
+    if (is_news && c->id != 0) {
         c->is_withdrawn = true;
         queue_client_hand_over(s, c, through);
     } else {
-        if (is_news && c->id != 0) {
-            withdraw(s, c);
-        }
-        const bool names_cause = feature_is_enabled(FEATURE_POISON_SEARCH, queue_service_level(s->service));
-        queue_settles_add_logged(s, w->consumer, 1, through, names_cause ? QUEUE_OVERDUE : QUEUE_RELEASE);
+        queue_settles_add_logged(s, w->consumer, 1, through, QUEUE_OVERDUE);
     }
     if (is_news && s->cb.consumer_timed_out) {
         s->cb.consumer_timed_out(s->head.ctx, s, w->consumer, w->timeout_ms);
@@ -642,10 +637,10 @@ static bool item_deliver(struct queue_session *s, const struct queue_item *item,
     struct queue_delivery_wire w;
     struct queue_message m;
     enum rc rc;
-    if (item->credit > QUEUE_CREDITS) {
+    if (item->credit == 0 || item->credit > QUEUE_CREDITS) {
         return false;
     }
-    if (item->credit > 0 && is_current(s, item->attach) && s->place.lane) {
+    if (is_current(s, item->attach) && s->place.lane) {
         queue_inbox_read(s, item->credit - 1, item->body.len + s->service->lanes.lent.len);
     }
     while ((rc = queue_delivery_next(r, &w, &m, s->service->lanes.lent)) == RC_OK) {
@@ -654,11 +649,7 @@ static bool item_deliver(struct queue_session *s, const struct queue_item *item,
             continue;
         }
         mute_if_leaving(s, c, &m);
-        if (item->credit > 0) {
-            queue_inbox_add(c, w.before, &m);
-        } else {
-            queue_legacy_deliver(s, c, w.before, &m);
-        }
+        queue_inbox_add(c, w.before, &m);
     }
     return rc == RC_MORE;
 }
@@ -716,7 +707,7 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
         break;
     case QUEUE_ITEM_NOT_LEADER: {
         const uint32_t hint = reader_u32(&r);
-        queue_client_not_leader(s, item->attach, s->place.node, hint, reader_left(&r) > 0 && reader_u8(&r) == 1);
+        queue_client_not_leader(s, item->attach, s->place.node, hint, reader_u8(&r) == 1);
         break;
     }
     case QUEUE_ITEM_REFUSED:
@@ -750,9 +741,6 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
     }
     case QUEUE_ITEM_DELIVER:
         is_good = item_deliver(s, item, &r);
-        break;
-    case QUEUE_ITEM_DROPPED:
-        is_good = queue_legacy_item_dropped(s, item);
         break;
     case QUEUE_ITEM_OFFER:
         is_good = item_offer(s, item);

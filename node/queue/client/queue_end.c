@@ -5,7 +5,6 @@
 // consumers, so a message cannot pass from one dying consumer to the next and be counted each time. If the
 // session holds too many for one step, it first takes its consumers' credit away and then returns the oldest
 // ones in slices. Each slice waits until the one before it is applied, so no replica applies two in one turn.
-#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/queue/queue_held_end.h"
 #include "node/queue/wire/queue_parts.h"
@@ -74,7 +73,7 @@ static void push_end(struct queue_session *s)
 {
     struct buf body = {0};
     const uint32_t count = map_count(&s->consumers) + map_count(&s->cancelled);
-    if (count > 0 && feature_is_enabled(FEATURE_SETTLE_REASONS, queue_service_level(s->service))) {
+    if (count > 0) {
         buf_u32(&body, 2 * count);
         struct consumer_cursor at = {0};
         for (const struct queue_client_consumer *c; (c = next_consumer(s, &at));) {
@@ -101,8 +100,7 @@ void queue_end_push(struct queue_session *s)
         s->pending[QUEUE_STREAM_CONTROL].count > 0) {
         return;
     }
-    if (held_by_all(s) <= QUEUE_RETURN_SLICE ||
-        !feature_is_enabled(FEATURE_SLICED_RETURNS, queue_service_level(s->service))) {
+    if (held_by_all(s) <= QUEUE_RETURN_SLICE) {
         push_end(s);
         return;
     }

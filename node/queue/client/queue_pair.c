@@ -6,7 +6,6 @@
 // order.
 #include "node/queue/queue_pair.h"
 #include "node/base/deque.h"
-#include "node/base/feature.h"
 #include "node/queue/queue_slow.h"
 #include "node/queue/wire/queue_parts.h"
 #include <stdlib.h>
@@ -73,9 +72,6 @@ void queue_pair_rebound(struct queue_service *q, const struct queue_pair_member 
     if (known) {
         assert(other_of(known)->target.group == members[1].target->group);
         known->pair->version = version;
-        return;
-    }
-    if (!feature_is_enabled(FEATURE_MQTT_OUTBOX, queue_service_level(q))) {
         return;
     }
     struct pair *pair = mem_alloc(sizeof(*pair));

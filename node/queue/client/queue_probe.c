@@ -5,7 +5,6 @@
 // whole log, has no message that a get could take, and knows that no other leader has committed anything. Its
 // lease proves that, or else a read barrier that began after the probe arrived. In every other case the
 // session sends the get as a command.
-#include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
@@ -40,7 +39,7 @@ static bool is_worth_asking(struct queue_session *s)
     if (s->server) {
         return looks_empty(s->server->replica);
     }
-    return !s->has_got_message && feature_is_enabled(FEATURE_EMPTY_PROBES, queue_service_level(s->service));
+    return !s->has_got_message;
 }
 
 bool queue_probe_ask(struct queue_session *s, struct queue_query *y)
@@ -96,7 +95,6 @@ static void proven(void *ctx, enum rc rc)
     }
 }
 
-// A node of an older release would vote without mentioning a lease.
 static void prove(struct queue_replica *r)
 {
     struct queue_serving *serving = r->leading->serving;
@@ -106,8 +104,7 @@ static void prove(struct queue_replica *r)
     serving->proof = mem_alloc(sizeof(*serving->proof));
     serving->proof->replica = r;
     move_probes(serving, PROBE_UNPROVEN, PROBE_PROVING);
-    if (feature_is_enabled(FEATURE_READ_LEASES, queue_service_level(r->service)) &&
-        host_uses_leases(r->service->config.host)) {
+    if (host_uses_leases(r->service->config.host)) {
         group_lease_barrier(r->handle, PROOF_TIMEOUT_NS, proven, serving->proof);
     } else {
         group_read_barrier(r->handle, PROOF_TIMEOUT_NS, proven, serving->proof);

@@ -2,7 +2,6 @@
 // Questions for a queue's counts (queue_info_get): asked of the leader, wherever it is, again and again until
 // it answers or the asker's time is over. A question has no session; its token takes the place of a session's counter.
 #include "consensus/host/host_slow.h"
-#include "node/base/feature.h"
 #include "node/queue/figures.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/queue_position.h"
@@ -50,9 +49,7 @@ void queue_info_forwarded(struct queue_service *q, const struct queue_target *t,
     queue_question_ask(q, t, timeout_ms, done, ctx);
     struct queue_question *y = list_entry(q->questions.prev, struct queue_question, link);
     y->letters.is_awaited = true;
-    if (conditions != 0 && feature_is_enabled(FEATURE_DELETION_HOLDS, queue_service_level(q))) {
-        y->asked.conditions = (uint8_t)conditions;
-    }
+    y->asked.conditions = (uint8_t)conditions;
 }
 
 void queue_session_ask_under_way(struct queue_session *s, uint32_t consumer, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
@@ -60,7 +57,7 @@ void queue_session_ask_under_way(struct queue_session *s, uint32_t consumer, uin
     struct queue_service *q = s->service;
     queue_question_ask(q, &s->link->target, timeout_ms, done, ctx);
     const struct queue_client_consumer *c = map_get(&s->consumers, consumer);
-    if (c && feature_is_enabled(FEATURE_EXACT_DRAINS, queue_service_level(q))) {
+    if (c) {
         list_entry(q->questions.prev, struct queue_question, link)->asked = (struct queue_asked){.session = s->id, .consumer = consumer, .last = c->last};
     }
 }
@@ -111,9 +108,7 @@ static enum rc leader_info(struct queue_replica *r, const struct queue_asked *a,
     queue_replica_info(r->service, r->group, info, NULL);
     // Askers hold this against a length limit, which scheduled messages meet when they are due. Listings leave them out.
     info->ready_bytes += queue_fsm_extra(queue_replica_state(r))->schedule.bytes;
-    if (feature_is_enabled(FEATURE_MQTT_OUTBOX, queue_service_level(r->service))) {
-        info->position = queue_position(r->term, r->applied);
-    }
+    info->position = queue_position(r->term, r->applied);
     if (a->is_forecast) {
         info->ready += queue_forecast_ready(r);
     }
@@ -140,36 +135,32 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
     queue_counters_write(&lane->out, &info.counters);
     buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_DAMAGED]);
     buf_u8(&lane->out, info.has_waiting_consumer);
-    if (r && feature_is_enabled(FEATURE_MESSAGE_GROUPS, queue_service_level(r->service))) {
-        buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_GROUP_FULL]);
-        buf_u64(&lane->out, info.groups);
-        buf_u64(&lane->out, info.blocked);
-        buf_u64(&lane->out, info.before_grouping);
-        buf_u64(&lane->out, info.paused_until_ms);
-        buf_u64(&lane->out, info.rate_limited_ms);
-        buf_u64(&lane->out, info.held_back);
-        buf_u8(&lane->out, rc == RC_OK && queue_forecast_is_possible(r));
-        figures_write_tagged(&lane->out, &info);
-    }
+    buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_GROUP_FULL]);
+    buf_u64(&lane->out, info.groups);
+    buf_u64(&lane->out, info.blocked);
+    buf_u64(&lane->out, info.before_grouping);
+    buf_u64(&lane->out, info.paused_until_ms);
+    buf_u64(&lane->out, info.rate_limited_ms);
+    buf_u64(&lane->out, info.held_back);
+    buf_u8(&lane->out, rc == RC_OK && queue_forecast_is_possible(r));
+    figures_write_tagged(&lane->out, &info);
     queue_lane_end(lane, at);
 }
 
-// An older program sends none of these.
-static void read_newer_counts(struct reader *r, struct queue_info *info)
+static void read_counts(struct reader *r, struct queue_info *info)
 {
-    info->active_consumers = info->consumers;
-    if (reader_left(r) == 0) {
-        return;
-    }
+    *info = (struct queue_info){.ready = reader_u64(r)};
+    info->unacked = reader_u64(r);
+    info->consumers = reader_u64(r);
+    info->ready_bytes = reader_u64(r);
+    info->unacked_bytes = reader_u64(r);
     info->active_consumers = reader_u64(r);
     info->delayed = reader_u64(r);
     info->dead_letters = reader_u64(r);
     queue_counters_read(r, &info->counters);
-    if (reader_left(r) > 0) {
-        info->counters.dropped[QUEUE_DROP_DAMAGED] = reader_u64(r);
-    }
-    info->has_waiting_consumer = reader_left(r) > 0 && reader_u8(r) != 0;
-    if (reader_left(r) > 0) {
+    info->counters.dropped[QUEUE_DROP_DAMAGED] = reader_u64(r);
+    info->has_waiting_consumer = reader_u8(r) != 0;
+    if (reader_left(r) > 0) {  // A node of 0.8.0 that has no replica ends here.
         info->counters.dropped[QUEUE_DROP_GROUP_FULL] = reader_u64(r);
         info->groups = reader_u64(r);
         info->blocked = reader_u64(r);
@@ -349,12 +340,8 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
         struct reader r = reader_of(item->body);
         enum rc rc = (enum rc)reader_u32(&r);
         uint32_t hint = reader_u32(&r);
-        struct queue_info info = {.ready = reader_u64(&r)};
-        info.unacked = reader_u64(&r);
-        info.consumers = reader_u64(&r);
-        info.ready_bytes = reader_u64(&r);
-        info.unacked_bytes = reader_u64(&r);
-        read_newer_counts(&r, &info);
+        struct queue_info info;
+        read_counts(&r, &info);
         const bool can_forecast = reader_left(&r) > 0 && reader_u8(&r) != 0;
         figures_read_tagged(&r, &info);
         if (rc == RC_OK && item->attach != y->attempt && queue_failed_condition(y->asked.conditions, &info) != 0) {

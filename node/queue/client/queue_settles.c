@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queue sessions, client side: settles are joined into ranges, which become commands at the next turn.
-#include "node/base/feature.h"
 #include "node/queue/wire/queue_parts.h"
 #include "proto/record.h"
 
@@ -43,10 +42,6 @@ static inline void add_settle(struct queue_session *s, struct queue_client_consu
     }
     s->service->metrics.settled++;
     release_prefetch(s, running, first, last);
-    if (how > QUEUE_DISCARD && !feature_is_enabled(FEATURE_SETTLE_REASONS, queue_service_level(s->service))) {
-        how =
-            how == QUEUE_UNSEEN ? QUEUE_RELEASE : QUEUE_DISCARD;  // The nearest that an older replica knows.
-    }
     // Neighbours join; looking at the last few is enough for acknowledgements that alternate between
     // consumers.
     for (uint32_t i = s->settles_count, tries = 4; i > 0 && tries > 0; i--, tries--) {
@@ -132,11 +127,7 @@ void queue_session_modify(struct queue_session *s, uint32_t consumer, uint64_t f
 
 void queue_settles_push(struct queue_session *s)
 {
-    // The leader's node may not have heard of the level yet.
-    const uint16_t modifies =
-        s->modification.len > 0
-            ? QUEUE_FLAG_MODIFIES | queue_level_flags(feature_level(FEATURE_MODIFYING_SETTLES))
-            : 0;
+    const uint16_t modifies = s->modification.len > 0 ? QUEUE_FLAG_MODIFIES : 0;
     const uint16_t flags = modifies | queue_client_control_flags(s);
     uint32_t at = 0;
     while (at < s->settles_count) {

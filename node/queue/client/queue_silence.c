@@ -5,7 +5,7 @@
 // So the session stays, and asks who leads. That question follows everything that it has sent, and the reply
 // follows every answer. Only the reply makes it attach again, or a reply from another node that leads.
 //
-// The question is a QUEUE_ITEM_INFO, which every release answers. Its `attach` is not 0, and comes back.
+// The question is a QUEUE_ITEM_INFO. Its `attach` is not 0, and comes back.
 #include "node/queue/queue_pair.h"
 #include "node/queue/wire/queue_parts.h"
 

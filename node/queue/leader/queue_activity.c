@@ -3,14 +3,12 @@
 //
 // A session is told when that changes, when it has a new consumer, and after every attach, so a lost notice
 // is made up for.
-#include "node/base/feature.h"
 #include "node/queue/leader/queue_leader.h"
 
 void queue_activity_tell(struct queue_server *v)
 {
     const struct queue_fsm *f = queue_replica_state(v->replica);
-    if (!f->settings.is_single_active || !v->fsm || list_is_empty(&v->fsm->consumers) ||
-        !feature_is_enabled(FEATURE_ACTIVITY_NOTICES, queue_service_level(v->replica->service))) {
+    if (!f->settings.is_single_active || !v->fsm || list_is_empty(&v->fsm->consumers)) {
         return;
     }
     const struct queue_fsm_consumer *active = f->busy->active;

@@ -7,7 +7,6 @@
 // the preview's ready list, and not yet the real one, are within the committed `ahead_max`. Otherwise the
 // preview waits at that entry. The leader raises `ahead_max` when half of it is in use, and lowers
 // it when it is not needed, because that many messages are marked as redelivered after a crash.
-#include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_preview.h"
 #include "node/queue/fifo/ready_form.h"
@@ -71,9 +70,7 @@ static bool is_allowed(struct queue_replica *r)
 {
     const struct queue_duties *d = r->leading->duties;
     // After a crash, early deliveries would repeat earlier messages of a group while a later one is held.
-    return r->service->stop_step == QUEUE_RUNNING &&
-           feature_is_enabled(FEATURE_EARLY_DELIVERIES, queue_service_level(r->service)) &&
-           ready_form(queue_replica_state(r))->is_plain &&
+    return r->service->stop_step == QUEUE_RUNNING && ready_form(queue_replica_state(r))->is_plain &&
            (!d || queue_service_now(r->service) >= d->ahead_paused_until);
 }
 

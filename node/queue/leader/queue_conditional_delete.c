@@ -5,7 +5,6 @@
 // The leader proposes the conditions, and no publish or new consumer until they have been applied. If they
 // held, the queue is deleted for good: it ends every session as a missing queue would. Only its record is
 // left. The deleting node removes that, or else the leader does as soon as there is a majority.
-#include "node/base/feature.h"
 #include "node/queue/fifo/standby/queue_fsm_passive.h"
 #include "node/queue/leader/queue_leader.h"
 
@@ -61,8 +60,7 @@ static void propose(struct queue_replica *r, uint8_t conditions)
 
 enum rc queue_delete_ask(struct queue_replica *r, uint8_t conditions, struct queue_info *info)
 {
-    if (!feature_is_enabled(FEATURE_DELETION_HOLDS, queue_service_level(r->service)) ||
-        queue_fsm_role(queue_replica_state(r)) == QUEUE_COPY) {
+    if (queue_fsm_role(queue_replica_state(r)) == QUEUE_COPY) {
         return RC_OK;
     }
     if (queue_delete_is_decided(r)) {

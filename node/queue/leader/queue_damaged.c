@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the only replica of a queue does with a message that is damaged on its disk
 // (docs/internals/storage.md).
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/queue/fifo/standby/queue_fsm_passive.h"
 #include "node/queue/leader/queue_leader.h"
@@ -14,8 +13,7 @@ bool queue_damaged_is_taken(void *replica, const struct entry *e)
     struct queue_replica *r = replica;
     if (e->index <= r->applied) {
         // The host has found it in a snapshot that a learner needs.
-        return r->leading && feature_is_enabled(FEATURE_DAMAGED_MESSAGES, queue_service_level(r->service)) &&
-               queue_damaged_drop(r, e->index);
+        return r->leading && queue_damaged_drop(r, e->index);
     }
     const struct queue_fsm *f = queue_replica_state(r);
     const int64_t now_ms = host_time_ms(r->service->config.host) + queue_fsm_extra(f)->clock_offset_ms;
@@ -28,8 +26,7 @@ bool queue_damaged_is_taken(void *replica, const struct entry *e)
 bool queue_damaged_drop(struct queue_replica *r, uint64_t index)
 {
     uint64_t proposed;
-    if (feature_is_enabled(FEATURE_DAMAGED_MESSAGES, queue_service_level(r->service)) &&
-        queue_lead_propose(r, QUEUE_COMMAND_DAMAGED, span_of(&index, sizeof(index)), &proposed) != RC_OK) {
+    if (queue_lead_propose(r, QUEUE_COMMAND_DAMAGED, span_of(&index, sizeof(index)), &proposed) != RC_OK) {
         return false;
     }
     r->service->wants_turn = true;

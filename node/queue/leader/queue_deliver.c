@@ -12,7 +12,6 @@
 //
 // All reads are charged to BUDGET_QUEUE_READS. While it is tight, only what a turn has credit for is read, and nothing is
 // kept beyond the turn. So the credit bounds them, and consumers that are stuck keep none.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/log_names.h"
 #include "node/base/retry.h"
@@ -346,10 +345,8 @@ static void send(struct queue_server_consumer *c, const struct queue_message *m,
     }
     const size_t head_at = v->lane->out.len;
     encode(&v->lane->out, c, m);
-    if (!v->is_legacy) {
-        v->lane->out.ptr[o->at + offsetof(struct queue_item_wire, credit)] = (uint8_t)(1 + c->turn.credit);
-        queue_turns_spend(v, c->turn.credit, v->lane->out.len - head_at + m->body.len);
-    }
+    v->lane->out.ptr[o->at + offsetof(struct queue_item_wire, credit)] = (uint8_t)(1 + c->turn.credit);
+    queue_turns_spend(v, c->turn.credit, v->lane->out.len - head_at + m->body.len);
     struct block *block = block_of(m->body);
     if (block) {
         queue_lane_end_shared(v->lane, o->at, block, m->body);
@@ -358,7 +355,6 @@ static void send(struct queue_server_consumer *c, const struct queue_message *m,
         buf_span_bytes(&v->lane->out, m->body);
     }
     c->cursor = c->before = m->number;
-    c->sent += m->body.len;
 }
 
 static bool may_send_early(struct queue_server_consumer *c, const struct queue_unsettled *u)
@@ -396,8 +392,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     struct open_item item = {0};
     struct buf annotated = {0};
     bool is_reading = false, awaits_lane = false;
-    const bool tells_origins = feature_is_enabled(FEATURE_MQTT_OUTBOX, queue_service_level(r->service));
-    const bool has_positions = tells_origins && ready_form(r->fsm)->is_plain;
+    const bool has_positions = ready_form(r->fsm)->is_plain;
     uint64_t bytes = 0;
     const struct queue_unsettled *u;
     while ((u = delivery_after(c, c->cursor)) != NULL) {
@@ -467,7 +462,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         const uint32_t earlier = m.delivery_count;  // Its failures in earlier queues, which stand for both counts.
         m.acquired_count = earlier + u->acquired;
         m.delivery_count = earlier + u->failed;
-        m.has_foreign_counts = tells_origins && earlier > 0 && u->acquired == 0 && !u->terms.was_unseen;
+        m.has_foreign_counts = earlier > 0 && u->acquired == 0 && !u->terms.was_unseen;
         if (u->acquired > 0) {
             queue_added_apply(r, queue_ref_index(u->ref), &m.header, &m.body, &annotated);
         }

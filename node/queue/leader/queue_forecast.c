@@ -7,7 +7,6 @@
 // the leader can work out at once. Each answer says whether the queue is such a one. Otherwise, and whenever
 // a publish may not have arrived, the question waits until the publishes are applied.
 #include "node/queue/queue_forecast.h"
-#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/leader/queue_leader.h"
@@ -67,8 +66,7 @@ bool queue_forecast_is_possible(struct queue_replica *r)
     const bool has_proposed_all =
         !r->wanted && !group_is_full(r->handle) &&
         (!serving || (serving->held.count == 0 && list_is_empty(&serving->stopped)));
-    return takes_everything && has_proposed_all &&
-           feature_is_enabled(FEATURE_COUNT_FORECASTS, queue_service_level(r->service));
+    return takes_everything && has_proposed_all;
 }
 
 uint64_t queue_forecast_ready(const struct queue_replica *r)

@@ -5,7 +5,6 @@
 // are gone are declared down (decision 8), a checkout that stopped at its bound goes on, publishes that were held go in
 // when there is room. Each of these is proposed once and looked at again when that index is applied.
 #include "node/base/block.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/log_names.h"
 #include "node/base/slab.h"
@@ -101,8 +100,7 @@ bool queue_lead_needs_sync(struct queue_replica *r, const struct queue_command_w
 
 static bool can_configure(struct queue_replica *r)
 {
-    return r->wanted && queue_replica_wants_settings(r) && r->leading->configure_index <= r->applied &&
-           (!queue_settings_need_full_form(r->wanted) || feature_is_enabled(FEATURE_QUEUE_SETTINGS, queue_service_level(r->service)));
+    return r->wanted && queue_replica_wants_settings(r) && r->leading->configure_index <= r->applied;
 }
 
 // Any command can expire or drop messages, so none may overtake settings that are known or may be on their way.
@@ -240,9 +238,9 @@ static void configure(struct queue_replica *r)
 {
     struct queue_leading *l = r->leading;
     if (!can_configure(r)) {
-        return;  // If it waits for the cluster's level, queue_service_nodes_changed brings us back.
+        return;
     }
-    // What is left out comes from arguments that an older version has accepted and ignored.
+    // Options that wait for a higher level are left out.
     struct queue_rules rules;
     const struct queue_settings settings = queue_settings_at_level(r->wanted, queue_service_level(r->service), &rules);
     const bool is_new_kind = queue_settings_need_full_form(&settings);
@@ -258,8 +256,7 @@ static void go_on(struct queue_replica *r)
 {
     struct queue_leading *l = r->leading;
     const struct queue_fsm *f = queue_replica_state(r);
-    const bool resumes = queue_fsm_wants_resume(f) &&
-                         feature_is_enabled(FEATURE_RESUMED_ACTIVE_CONSUMER, queue_service_level(r->service));
+    const bool resumes = queue_fsm_wants_resume(f);
     const bool has_unpinned = l->duties && l->duties->has_unpinned;
     if ((resumes || f->has_more || has_unpinned) && l->continue_index <= r->applied) {
         const enum queue_command_kind kind = resumes ? QUEUE_COMMAND_RESUME_ACTIVE : QUEUE_COMMAND_CONTINUE;

@@ -124,8 +124,7 @@ void queue_added_log_dropped(struct queue_replica *r);
 
 // queue_damaged.c: messages that the log gives with RECORD_FLAG_DAMAGED.
 bool queue_damaged_is_taken(void *replica, const struct entry *e);  // For fsm_ops.takes_damaged.
-// Logs the loss and proposes to drop the message. Returns false if the group takes no command now. Below
-// FEATURE_DAMAGED_MESSAGES the message stays in the queue, and is only passed over.
+// Logs the loss and proposes to drop the message. Returns false if the group takes no command now.
 bool queue_damaged_drop(struct queue_replica *r, uint64_t index);
 
 // queue_ahead.c: running ahead of the commit.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The leader's part in a pause and a delivery rate (queue_pause.h, queue_fsm_pace.h): proposing the pause,
 // and knowing when a tick is needed.
-#include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/leader/queue_leader.h"
 
@@ -20,9 +19,6 @@ enum rc queue_pause_step(struct queue_service *q, struct queue_pausing *p)
     }
     if (p->index != 0) {
         return p->index <= r->applied ? RC_OK : RC_PENDING;
-    }
-    if (!feature_is_enabled(FEATURE_QUEUE_PAUSE, queue_service_level(q))) {
-        return RC_PENDING;  // The caller has seen that level, so this worker is about to.
     }
     const struct queue_fsm *f = queue_replica_state(r);
     p->was_paused = queue_pace_is_paused(f) && queue_pace_due(f) > queue_clock_now(r);

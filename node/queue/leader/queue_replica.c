@@ -8,11 +8,9 @@
 // Order: a command is proposed only if it is the next of its sequence. Publishes that find the group full wait in one list
 // for all sessions of other nodes, up to a bound; control commands use the reserve and wait for nobody (decision 10).
 // A session on this worker keeps its own commands, so nothing of it is held here.
-#include "node/base/feature.h"
 #include "node/base/rare.h"
 #include "node/queue/fifo/standby/queue_copy_command.h"
 #include "node/queue/leader/queue_leader.h"
-#include "node/queue/wire/queue_legacy.h"
 #include <stdlib.h>
 
 static enum rc propose_open(struct queue_replica *r, struct queue_session_id id)
@@ -277,8 +275,6 @@ static void set_cursor(struct queue_server_consumer *c, const struct queue_curso
     queue_deliver_forget(c);
     queue_early_clear(c);  // The session may lack the answer to a get, which must come before its message.
     c->cursor = c->before = w->last;
-    c->sent = w->waiting;
-    c->taken = 0;
     queue_deliver_mark(c);
 }
 
@@ -395,7 +391,7 @@ enum rc queue_server_command(struct queue_server *v, struct span payload)
         queue_delete_tell_held(v);
     }
     struct buf purge = {0};
-    if (c.fixed.kind == QUEUE_COMMAND_PURGE && feature_is_enabled(FEATURE_LASTING_DEAD_LETTERS, queue_service_level(r->service))) {
+    if (c.fixed.kind == QUEUE_COMMAND_PURGE) {
         buf_bytes(&purge, &c.fixed, sizeof(c.fixed));
         queue_forward_extend_purge(r, &purge);
         payload = buf_span(&purge);
@@ -499,9 +495,6 @@ static void item_to_server(struct queue_server *v, const struct queue_item *item
     case QUEUE_ITEM_COMMANDS:
         v->is_flood = (item->flags & QUEUE_ITEM_IS_FLOOD) != 0;
         server_commands(v, item->body);
-        return;
-    case QUEUE_ITEM_TAKEN:
-        v->replica->service->metrics.bad_items += !queue_legacy_item_taken(v, item);
         return;
     case QUEUE_ITEM_GRANT:
     case QUEUE_ITEM_ACCEPT:

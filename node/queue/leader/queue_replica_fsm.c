@@ -7,7 +7,6 @@
 // An empty queue without sessions whose arguments say nothing has a plain state: nothing but a stamp, the version
 // of its settings, its account, and the highest session counter of each worker that has used it. Such a machine is not kept:
 // it is made when a command comes, and given back when it is plain again.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/log_names.h"
 #include "node/base/slab.h"
@@ -509,9 +508,6 @@ static void *conditional_mark(struct queue_service *q)
 
 void queue_replica_hold_for_deletion(struct queue_service *q, uint64_t group)
 {
-    if (!feature_is_enabled(FEATURE_DELETION_HOLDS, queue_service_level(q))) {
-        return;
-    }
     map_put(&q->deleted, group, conditional_mark(q));
     struct queue_replica *r = map_get(&q->replicas, group);
     if (r && r->leading) {
@@ -630,7 +626,7 @@ static void add_account(const struct queue_replica *r, struct queue_info *info)
     const struct queue_fsm *f = r->fsm;
     if (r->is_plain_used) {
         info->stored = info->acknowledged = r->used->acknowledged;
-    } else if (f && feature_is_enabled(FEATURE_QUEUE_ACCOUNTS, queue_service_level(r->service))) {
+    } else if (f) {
         info->stored = queue_account_stored(f);
         info->acknowledged = f->acknowledged;
         info->moved = queue_fsm_extra(f)->moved;

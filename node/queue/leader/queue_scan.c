@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Scans on the leader (queue_scan.h): a read barrier, a view of the state, and then the log entries of one
 // batch after another, from memory or on the read thread.
-#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/queue/fifo/groups/queue_group_list.h"
 #include "node/queue/fifo/queue_deferrals.h"
@@ -380,9 +379,7 @@ void queue_scan_remove(struct queue_scan *s, const uint64_t *ids, uint32_t count
     buf_u32(&body, count);
     buf_bytes(&body, ids, count * sizeof(*ids));
     const enum rc rc =
-        feature_is_enabled(FEATURE_MESSAGE_REMOVAL, queue_service_level(s->replica->service))
-            ? queue_lead_propose(s->replica, QUEUE_COMMAND_REMOVE, buf_span(&body), &s->removal_index)
-            : RC_UNSUPPORTED;
+        queue_lead_propose(s->replica, QUEUE_COMMAND_REMOVE, buf_span(&body), &s->removal_index);
     buf_deinit(&body);
     if (rc != RC_OK) {
         s->removal_index = 0;

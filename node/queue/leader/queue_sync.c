@@ -6,7 +6,6 @@
 // QUEUE_COMMAND_SYNC turns it on before the first such command, and off when the setting or the engine
 // changes or the node stops in good order. A start that finds it on marks every message from before as
 // redelivered.
-#include "node/base/feature.h"
 #include "node/queue/leader/queue_copies.h"
 #include "node/queue/leader/queue_leader.h"
 
@@ -40,8 +39,7 @@ bool queue_sync_is_skipped(const struct queue_replica *r, const struct queue_com
 
 bool queue_sync_is_settled(const struct queue_replica *r)
 {
-    return is_on(r) ==
-           (is_wanted(r) && feature_is_enabled(FEATURE_QUEUE_SYNC, queue_service_level(r->service)));
+    return is_on(r) == is_wanted(r);
 }
 
 uint64_t queue_sync_turn(struct queue_replica *r, uint64_t now)

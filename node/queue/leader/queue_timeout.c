@@ -5,7 +5,6 @@
 // log and the state machine know nothing of timeouts. A notice that is lost is sent again. A new leader
 // starts the full time again. Deliveries that are sent within 1/64 of the timeout share one timestamp, that
 // of the last.
-#include "node/base/feature.h"
 #include "node/base/retry.h"
 #include "node/queue/leader/queue_leader.h"
 
@@ -36,8 +35,7 @@ static uint64_t timeout_ms_of(const struct queue_server_consumer *c)
 {
     const struct queue_replica *r = c->server->replica;
     const struct queue_settings *s = &r->fsm->settings;
-    if (c->fsm->is_no_ack ||
-        !feature_is_enabled(FEATURE_CONSUMER_TIMEOUTS, queue_service_level(r->service))) {
+    if (c->fsm->is_no_ack) {
         return UINT64_MAX;
     }
     if (c->fsm->has_timeout) {

@@ -11,7 +11,6 @@
 //
 // Invariant: a receiver's `used` is the sum of its servers' `unread` and of the turns that are waiting.
 #include "node/queue/leader/queue_leader.h"
-#include "node/queue/wire/queue_legacy.h"
 
 enum {
     TURNS_PER_WINDOW = 8,
@@ -44,7 +43,7 @@ static void give_back(struct queue_receiver *to, enum queue_credit credit, uint6
 
 static bool needs_offer(const struct queue_server *v, uint64_t bytes)
 {
-    if (bytes < QUEUE_LARGE_DELIVERY_BYTES || v->is_legacy) {
+    if (bytes < QUEUE_LARGE_DELIVERY_BYTES) {
         return false;
     }
     return v->local || bytes > v->receiver->free_bytes / UNASKED_PARTS;
@@ -127,7 +126,7 @@ uint64_t queue_turns_backlog(const struct queue_server *v)
 
 static bool passes_pause(const struct queue_server *v, uint64_t backlog)
 {
-    if (v->local || v->is_legacy || v->receiver->free_bytes < QUEUE_FIRST_FREE_BYTES) {
+    if (v->local || v->receiver->free_bytes < QUEUE_FIRST_FREE_BYTES) {
         return false;
     }
     return v->quiet_bytes + backlog <= QUEUE_QUIET_BYTES;
@@ -214,9 +213,6 @@ bool queue_turn_allows(struct queue_server_consumer *c, uint64_t number, uint64_
         give_back(v->receiver, t->credit, t->left);
         t->state = TURN_SENDING;
     }
-    if (v->is_legacy && !queue_legacy_allows(c)) {
-        return false;
-    }
     if (!v->local && !is_accepted && !was_granted && (t->offered == number || needs_offer(v, bytes))) {
         return false;
     }
@@ -292,7 +288,6 @@ void queue_turns_attach(struct queue_server *v)
     queue_turns_detach(v);
     v->is_paused = false;
     v->quiet_bytes = 0;
-    v->is_legacy = queue_legacy_is_needed(v);
     list_each(item, &v->consumers)
     {
         struct queue_server_consumer *c = list_entry(item, struct queue_server_consumer, link);

@@ -26,25 +26,24 @@ static const char *const modes[] = {"default", "lazy", NULL};
 // clang-format off
 #define SETTING(name) {offsetof(struct queue_settings, name), sizeof((struct queue_settings){0}.name), false}
 #define OPTION(name) {offsetof(struct queue_rules, name), sizeof(int64_t), true}
-#define MIRRORING .types = CLASSIC, .excludes_others = true, .is_policy_only = true, .feature = FEATURE_MIRRORING_POLICIES
+#define MIRRORING .types = CLASSIC, .excludes_others = true, .is_policy_only = true
 #define KEEPING .types = CLASSIC | QUORUM, .excludes_others = true, .is_policy_only = true, \
-    .with_operator_policy = RULE_SMALLER, .feature = FEATURE_KEPT_MESSAGES
-#define BEHAVIOUR .is_policy_only = true, .with_operator_policy = RULE_SECOND, .feature = FEATURE_COMPATIBILITY
+    .with_operator_policy = RULE_SMALLER
+#define BEHAVIOUR .is_policy_only = true, .with_operator_policy = RULE_SECOND
 #define BEHAVIOUR_FLAG "value. Must be true or false", .kind = KEY_FLAG, BEHAVIOUR
 
 const struct policy_key policy_keys[] = {
     {"x-expires", "queue expiry", 1, TEN_YEARS_MS, .types = CLASSIC | QUORUM, .field = SETTING(expires_ms),
-     .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER,
-     .feature = FEATURE_EXPIRY},
+     .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
     {"x-message-ttl", "message TTL", 0, TEN_YEARS_MS, .types = CLASSIC | QUORUM, .excludes_others = true,
-     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .feature = FEATURE_EXPIRY},
+     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
     {"x-dead-letter-exchange", "dead letter exchange name", .types = CLASSIC | QUORUM, .kind = KEY_NAME,
-     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_DEAD_LETTERING},
+     .excludes_others = true, .with_policy = RULE_FIRST},
     {"x-dead-letter-routing-key", "dead letter routing key", .types = CLASSIC | QUORUM, .kind = KEY_NAME,
-     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_DEAD_LETTERING},
+     .excludes_others = true, .with_policy = RULE_FIRST},
     {"x-dead-letter-strategy", "dead letter strategy", .types = QUORUM, .kind = KEY_CHOICE,
      .choices = strategies, .wrong_choice = "invalid_dlx_strategy", .excludes_others = true,
-     .with_policy = RULE_FIRST, .feature = FEATURE_DEAD_LETTERING},
+     .with_policy = RULE_FIRST},
     {"x-max-length", "maximum length", 0, INT64_MAX, .types = CLASSIC | QUORUM, .field = SETTING(max_length),
      .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
     {"x-max-length-bytes", "maximum length in bytes", 0, INT64_MAX, .types = CLASSIC | QUORUM | STREAM,
@@ -64,14 +63,14 @@ const struct policy_key policy_keys[] = {
      .with_operator_policy = RULE_SECOND},
     {"x-single-active-consumer", .types = CLASSIC | QUORUM, .kind = KEY_FLAG},
     {"x-consumer-timeout", "consumer timeout", 0, INT64_MAX, .types = QUORUM, .with_policy = RULE_SMALLER,
-     .policy_types = CLASSIC, .feature = FEATURE_CONSUMER_TIMEOUTS},
+     .policy_types = CLASSIC},
     {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX, .types = QUORUM,
-     .with_policy = RULE_SMALLER, .feature = FEATURE_CONSUMER_TIMEOUTS},
+     .with_policy = RULE_SMALLER},
     {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .types = QUORUM, .kind = KEY_INTEGER},
     // node/broker/placement/placement_tag.c checks the value.
     {"x-member-placement-tag", "member-placement-tag value. Must be a non-empty string", .types = QUORUM,
      .kind = KEY_NAME, .is_unchecked_argument = true, .with_policy = RULE_SECOND,
-     .with_operator_policy = RULE_SECOND, .feature = FEATURE_PLACEMENT_TAGS, .is_older_argument = true},
+     .with_operator_policy = RULE_SECOND},
     {"x-max-age", "max age", .types = STREAM, .field = SETTING(max_age_ms), .kind = KEY_AGE,
      .excludes_others = true, .with_policy = RULE_SECOND},
     {"x-stream-max-segment-size-bytes", "segment size", 0, 3000000000, .types = STREAM,
@@ -81,8 +80,7 @@ const struct policy_key policy_keys[] = {
     {"x-stream-filter-size-bytes", "filter size. Valid range is 16-255", 16, UINT8_MAX, .types = STREAM,
      .field = SETTING(filter_bytes), .out_of_range = "Invalid value for x-stream-filter-size-bytes",
      .with_policy = RULE_SECOND},
-    {"x-stream-initial-offset", NULL, 0, INT64_MAX / 2, .types = STREAM, .field = SETTING(initial_offset),
-     .feature = FEATURE_STREAM_INITIAL_OFFSETS},
+    {"x-stream-initial-offset", NULL, 0, INT64_MAX / 2, .types = STREAM, .field = SETTING(initial_offset)},
     // Warren's own: when a stream's data is synced to disk.
     {"x-stream-sync", "stream-sync value. Must be one of: none, interval, commit", .types = STREAM,
      .kind = KEY_CHOICE, .choices = syncs, .wrong_choice = "expected none, interval or commit",
@@ -93,68 +91,58 @@ const struct policy_key policy_keys[] = {
      .kind = KEY_CHOICE, .choices = locators, .wrong_choice = "invalid_queue_locator_arg",
      .with_policy = RULE_SECOND},
     {"x-queue-master-locator", "queue master locator value", .types = CLASSIC, .kind = KEY_CHOICE,
-     .choices = locators, .is_unchecked_argument = true, .excludes_others = true, .with_policy = RULE_FIRST,
-     .feature = FEATURE_MIRRORING_POLICIES, .is_older_argument = true},
+     .choices = locators, .is_unchecked_argument = true, .excludes_others = true, .with_policy = RULE_FIRST},
     {"x-delivery-limit", "delivery limit", INT64_MIN, INT64_MAX, .types = QUORUM,
      .field = SETTING(delivery_limit), .excludes_others = true, .with_policy = RULE_STRICTER,
      .with_operator_policy = RULE_STRICTER},
     {"x-delayed-retry-type", "delayed retry type. Must be one of: all, failed, returned, disabled",
      .types = QUORUM, .kind = KEY_CHOICE, .choices = retry_types, .is_unchecked_argument = true,
-     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND, .feature = FEATURE_DELAYS},
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND},
     {"x-delayed-retry-min", "delayed retry minimum delay. Must be a positive integer", 1, INT64_MAX,
      .types = QUORUM, .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
-     .with_operator_policy = RULE_LARGER, .feature = FEATURE_DELAYS},
+     .with_operator_policy = RULE_LARGER},
     {"x-delayed-retry-max", "delayed retry maximum delay. Must be a positive integer", 1, INT64_MAX,
      .types = QUORUM, .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
-     .with_operator_policy = RULE_SMALLER, .feature = FEATURE_DELAYS},
+     .with_operator_policy = RULE_SMALLER},
     // Warren's own: delayed messages and deduplication.
-    {"x-delayed-delivery", .types = CLASSIC | QUORUM, .kind = KEY_FLAG, .feature = FEATURE_DELAYS},
+    {"x-delayed-delivery", .types = CLASSIC | QUORUM, .kind = KEY_FLAG},
     {"x-deduplication-window", "deduplication window", 1, TEN_YEARS_MS, .types = CLASSIC | QUORUM,
-     .field = SETTING(deduplication_window_ms), .excludes_others = true, .with_policy = RULE_FIRST,
-     .feature = FEATURE_DEDUPLICATION},
+     .field = SETTING(deduplication_window_ms), .excludes_others = true, .with_policy = RULE_FIRST},
     {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX,
      .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_SMALLER,
-     .with_operator_policy = RULE_SMALLER, .feature = FEATURE_DEDUPLICATION},
+     .with_operator_policy = RULE_SMALLER},
     // Warren's own: message groups. policy_groups.c checks how they depend on one another.
     {"x-message-group-by", "message group key. Must be one of: header:NAME, routing-key, group-id",
-     .types = CLASSIC | QUORUM, .kind = KEY_GROUP_BY, .excludes_others = true, .with_policy = RULE_FIRST,
-     .feature = FEATURE_MESSAGE_GROUPS},
+     .types = CLASSIC | QUORUM, .kind = KEY_GROUP_BY, .excludes_others = true, .with_policy = RULE_FIRST},
     {"x-message-group-mode", "message group mode. Must be one of: ordered, fair", .types = CLASSIC | QUORUM,
      .kind = KEY_CHOICE, .choices = group_modes, .wrong_choice = "expected ordered or fair",
-     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
+     .excludes_others = true, .with_policy = RULE_FIRST},
     {"x-message-group-concurrency", "message group concurrency. Must be a positive integer", 1, UINT32_MAX,
-     .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_FIRST,
-     .feature = FEATURE_MESSAGE_GROUPS},
+     .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_FIRST},
     {"x-message-group-max-length", "message group length. Must be a positive integer", 1, UINT32_MAX,
-     .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_FIRST,
-     .feature = FEATURE_MESSAGE_GROUPS},
+     .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_FIRST},
     // Warren's own. policy_engine.c checks the argument, and whether the engine fits the type.
     {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .types = CLASSIC | QUORUM | STREAM,
-     .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND,
-     .feature = FEATURE_ENGINE_CHOICE},
+     .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND},
     // Warren's own: whether a classic queue on solo waits for its syncs. policy_sync.c checks where it is set.
     {"x-queue-sync", "queue-sync value. Must be one of: commit, interval", .types = CLASSIC,
      .kind = KEY_CHOICE, .choices = queue_syncs, .wrong_choice = "expected commit or interval",
-     .excludes_others = true, .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND,
-     .feature = FEATURE_QUEUE_SYNC},
+     .excludes_others = true, .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND},
     // Warren's own: the delivery rate. policy_rate.c resolves the two as a pair.
     {"x-delivery-rate", "delivery rate. Must be an integer from 1 to 1000000", 1, QUEUE_RATE_MAX,
      .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_SECOND,
-     .with_operator_policy = RULE_SLOWER, .feature = FEATURE_DELIVERY_RATE},
+     .with_operator_policy = RULE_SLOWER},
     {"x-delivery-rate-period", "delivery rate period. Must be from 1 to 86400000 milliseconds", 1, QUEUE_RATE_PERIOD_MAX_MS,
      .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_SECOND,
-     .with_operator_policy = RULE_SLOWER, .feature = FEATURE_DELIVERY_RATE},
+     .with_operator_policy = RULE_SLOWER},
     // The rest are no arguments of any queue type.
     {"x-target-group-size", "qq target count value", 1, INT64_MAX, .field = SETTING(target_size),
      .policy_types = CLASSIC, .excludes_others = true, .fits_with_raft = true, .is_policy_only = true,
      .with_operator_policy = RULE_LARGER},
     {"x-alternate-exchange", "alternate exchange name", .kind = KEY_NAME, .is_policy_only = true},
-    {"x-" POLICY_UPSTREAM, "federation upstream name", .kind = KEY_NAME, .is_policy_only = true,
-     .feature = FEATURE_FEDERATION_POLICIES},
-    {"x-" POLICY_UPSTREAM_SET, "federation upstream set name", .kind = KEY_NAME, .is_policy_only = true,
-     .feature = FEATURE_FEDERATION_POLICIES},
-    {"x-" POLICY_UPSTREAM_PATTERN, "federation upstream pattern", .kind = KEY_NAME, .is_policy_only = true,
-     .feature = FEATURE_FEDERATION_POLICIES},
+    {"x-" POLICY_UPSTREAM, "federation upstream name", .kind = KEY_NAME, .is_policy_only = true},
+    {"x-" POLICY_UPSTREAM_SET, "federation upstream set name", .kind = KEY_NAME, .is_policy_only = true},
+    {"x-" POLICY_UPSTREAM_PATTERN, "federation upstream pattern", .kind = KEY_NAME, .is_policy_only = true},
     // Warren's own: keeping the messages that have left a queue.
     {"x-" POLICY_KEEP_FOR, "age. Must be a positive time with its unit, such as \"30min\", \"1h30m\" or \"7d\"",
      .kind = KEY_AGE, .has_free_age = true, KEEPING, .field = OPTION(keep_for_ms)},
@@ -232,8 +220,7 @@ const struct policy_key *policy_newest_key(struct span table, bool are_arguments
     const struct policy_key *newest = NULL;
     uint32_t level = feature_level(FEATURE_NONE);
     for (const struct policy_key *k = policy_keys; k->argument; k++) {
-        if (feature_level(k->feature) <= level ||
-            (are_arguments && (k->is_policy_only || k->is_older_argument))) {
+        if (feature_level(k->feature) <= level || (are_arguments && k->is_policy_only)) {
             continue;
         }
         struct table_value v;

@@ -56,9 +56,8 @@ struct policy_key {
     bool fits_with_raft;         // It excludes no type if the same policy chooses the engine raft.
     bool is_policy_only;         // There is no such argument.
     bool is_unchecked_argument;  // As in RabbitMQ, any value is accepted as an argument.
-    uint8_t feature;             // The enum feature that it needs.
+    uint8_t feature;             // The enum feature that a new key needs. FEATURE_NONE after its release.
     bool has_free_age;           // Its age may be written in any way that time_text.h reads.
-    bool is_older_argument;      // Only the policy key needs that feature.
 };
 
 // In the order in which RabbitMQ checks arguments. The last row has no `argument`.

@@ -18,7 +18,6 @@ enum {
     // RabbitMQ. So the last chunk of a burst is not all of it.
     STREAM_FIRST_CHUNK_ENTRIES = 32,
     STREAM_BURST_GAP_MS = 100,
-    STREAM_BATCH_ENTRIES = 8192,  // A batch from version 0.2 may have this many.
 };
 
 // The values of head.flag.

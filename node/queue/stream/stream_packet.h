@@ -25,9 +25,8 @@ enum stream_packet_kind {
     PACKET_FETCH = 6,      // index: a chunk that is damaged at the sender.
     PACKET_FETCHED = 7,    // Payload: that chunk. Or OUTCOME_DAMAGED and index: the sender has no good copy.
     PACKET_READERS = 8,    // value: the number of readers at the sender.
-    // The next four need FEATURE_STREAM_RETENTION.
-    // epoch, commit, index: the leader's first chunk, value: all before this have expired. With
-    // FEATURE_STREAM_REMOVAL_RECORDS, last: all before this are about to.
+    // epoch, commit, index: the leader's first chunk, value: all before this have expired,
+    // last: all before this are about to.
     PACKET_RETAINED = 9,
     PACKET_HAS_OLDER = 10,  // epoch, index: as announced, flag: the follower retains chunks before that.
     PACKET_REFILL = 11,     // index: the last chunk of a segment, value: the first one wanted, or 0 for all.
@@ -37,7 +36,7 @@ enum stream_packet_kind {
     PACKET_PUBLISH = 16,  // epoch, sequence, round: attempt, last: confirmed sequence. See stream_batch.h.
     PACKET_PUBLISHER_CLOSE = 17,
     // sequence, value: offset, last: the bytes that the reader has memory for, or 0 for any, flag: it has set
-    // them aside. Releases up to 0.5.0 neither send nor heed the last two.
+    // them aside.
     PACKET_READ = 18,
     PACKET_READER_CLOSE = 19,
     PACKET_QUERY = 20,  // index: enum stream_question, value and last: arguments. Payload: a reference.
@@ -63,7 +62,7 @@ enum stream_question {
     QUESTION_DELETE_REPLICA = 7,
     QUESTION_TRANSFER = 8,
     QUESTION_RESTART = 9,  // Never sent: the asking worker writes the grant itself.
-    // It needs FEATURE_STANDBY. Payload: a batch of stream_passive.h. The answer has an enum passive_verdict
+    // Payload: a batch of stream_passive.h. The answer has an enum passive_verdict
     // as its value, and the position as its payload.
     QUESTION_WRITE_COPY = 10,
 };

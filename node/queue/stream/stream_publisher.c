@@ -351,9 +351,9 @@ static void run(struct stream_client *c)
 
 // ---- confirms ----
 
-static uint32_t list_ids(const struct batch *b, uint64_t ids[STREAM_BATCH_ENTRIES])
+static uint32_t list_ids(const struct batch *b, uint64_t ids[STREAM_CHUNK_ENTRIES])
 {
-    assert(b->count <= STREAM_BATCH_ENTRIES);
+    assert(b->count <= STREAM_CHUNK_ENTRIES);
     const struct stream_batch_entry_wire *rows = (const void *)(b->payload->bytes + b->data_bytes);
     for (uint32_t i = 0; i < b->count; i++) {
         ids[i] = rows[i].id;
@@ -366,7 +366,7 @@ static void confirm_oldest(struct stream_publisher *p)
 {
     struct batch *b = oldest(p);
     assert(b->sequence == p->confirmed + 1);
-    uint64_t ids[STREAM_BATCH_ENTRIES];
+    uint64_t ids[STREAM_CHUNK_ENTRIES];
     const uint32_t count = list_ids(b, ids);
     p->confirmed = b->sequence;
     drop_batch(p, b);
@@ -455,7 +455,7 @@ void stream_publisher_abandon(struct stream_publisher *p,
     p->is_abandoned = true;
     list_each(item, &p->batches)
     {
-        uint64_t ids[STREAM_BATCH_ENTRIES];
+        uint64_t ids[STREAM_CHUNK_ENTRIES];
         const uint32_t count = list_ids(list_entry(item, struct batch, link), ids);
         each(p->ctx, ids, count);
     }

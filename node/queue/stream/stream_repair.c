@@ -3,7 +3,6 @@
 // them has answered that it has none, the chunk is given up, so that it blocks no writer, reader or follower.
 //
 // A chunk that cannot be read is overwritten with a copy too, which cures a bad sector. It is never given up.
-#include "node/base/feature.h"
 #include "node/base/host_error.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
@@ -243,13 +242,11 @@ struct fetch_read {
 // Without a slice, the answer says that this replica has no good copy.
 static void answer(struct stream_replica *r, const struct fetch_read *read, const struct chunk_slice *slice)
 {
-    const struct stream_service_config *c = &r->service->config;
     const int position = stream_member_position(&r->stream->grant, read->node);
     const struct stream_head_wire head = {.kind = PACKET_FETCHED,
                                           .outcome = slice != NULL ? OUTCOME_OK : OUTCOME_DAMAGED,
                                           .index = read->index};
-    if (position >= 0 &&
-        (slice != NULL || feature_is_enabled(FEATURE_STREAM_DAMAGE_REPORTS, c->cluster_level(c->ctx)))) {
+    if (position >= 0) {
         replica_send(r, (uint32_t)position, head, slice, slice != NULL);
     }
 }

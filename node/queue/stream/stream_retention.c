@@ -10,7 +10,6 @@
 // first chunk. Only a replica whose disk is full removes its own segments earlier, to make room for the
 // record.
 #include "node/base/cluster_time.h"
-#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/queue/stream/stream_replica.h"
 
@@ -19,9 +18,7 @@ enum { AGE_CHECK_MS_MIN = 1000, AGE_CHECK_MS_MAX = 10000, DAY_MS = 24 * 3600 * 1
 
 static bool records_removals(const struct stream_replica *r)
 {
-    const struct stream_service_config *c = &r->service->config;
-    return feature_is_enabled(FEATURE_STREAM_REMOVAL_RECORDS, c->cluster_level(c->ctx)) &&
-           r->stream->grant.members_count > 1;
+    return r->stream->grant.members_count > 1;
 }
 
 // ---- the limits ----
@@ -242,18 +239,14 @@ static void follow(struct stream_replica *r, int leader)
 
 void retention_run(struct stream_replica *r)
 {
-    const struct stream_service_config *c = &r->service->config;
-    const bool is_led = feature_is_enabled(FEATURE_STREAM_RETENTION, c->cluster_level(c->ctx));
     if (r->feeds != NULL) {
         decide(r);
-        if (is_led && replica_is_ready_leader(r) && retention_is_known(r)) {
+        if (replica_is_ready_leader(r) && retention_is_known(r)) {
             announce(r);
             refill_run(r, follower_with_older(r));
         }
     } else if (r->retention.leader_first != 0) {
         follow(r, stream_member_position(&r->stream->grant, r->leader_node));
-    } else if (!is_led) {
-        chunklog_expire_before(r->log, apply_limits(r));  // The leader may be of a release that tells nobody.
     }
 }
 

@@ -16,8 +16,8 @@ enum tracking_kind {
     TRACKING_SEQUENCE = 0,  // The last publishing id stored under a reference.
     TRACKING_OFFSET = 1,
     TRACKING_BATCH = 2,     // The last batch of a publisher, whose key is its client id. Value 0 forgets it.
-    TRACKING_POSITION = 3,  // A field of a standby's struct stream_position. It needs FEATURE_STANDBY.
-    // The first chunk that retention keeps, under an empty key. It needs FEATURE_STREAM_REMOVAL_RECORDS.
+    TRACKING_POSITION = 3,  // A field of a standby's struct stream_position.
+    // The first chunk that retention keeps, under an empty key.
     TRACKING_REMOVAL = 4,
     TRACKING_KINDS,
 };

@@ -20,7 +20,6 @@ const struct queue_traits stream_traits = {
     .arguments = arguments,
     .has_chunks = true,
     .default_engine = QUEUE_ENGINE_FOLLOW,
-    .feature = FEATURE_STREAMS,
     .has_driver = true,
     .delete_flags = QUEUE_DELETE_FLAGS_IGNORED,
     .size_argument = "x-initial-cluster-size",

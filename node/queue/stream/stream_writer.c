@@ -178,7 +178,7 @@ struct batch_view {
 static bool batch_parse(const struct stream_packet *p, struct batch_view *out)
 {
     struct reader r = reader_of(packet_payload(p));
-    if (p->head.value > STREAM_BATCH_ENTRIES || p->head.flag > STREAM_BATCH_OF_COPY) {
+    if (p->head.value > STREAM_CHUNK_ENTRIES || p->head.flag > STREAM_BATCH_OF_COPY) {
         return false;
     }
     *out = (struct batch_view){.count = (uint32_t)p->head.value, .data = reader_span(&r, p->head.index)};

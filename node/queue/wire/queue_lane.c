@@ -4,7 +4,6 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/queue/wire/queue_parts.h"
-#include <stdatomic.h>
 #include <stdlib.h>
 
 enum {
@@ -30,8 +29,6 @@ struct run {
 };
 
 struct letter {  // To another worker.
-    struct queue_lane *lane;
-    size_t delivery_bytes;
     struct queue_service *to;
     void (*receive)(struct queue_service *q, struct span items);
     struct buf bytes;
@@ -107,7 +104,7 @@ static const struct carrier_service SESSIONS = {
     .lane = LANE_SESSION,
     .type = FRAME_SESSION_FIRST,
     .version = QUEUE_WIRE_VERSION,
-    .part_bytes = SIZE_MAX,  // A batch fits in a frame, and older nodes could not reassemble one.
+    .part_bytes = SIZE_MAX,  // A batch fits in a frame.
     .arriving_bytes_max = LIMIT_MESSAGE_BYTES_MAX + LIMIT_SESSION_BYTES + (2 << 20),
     .has_two_turns = true,
     .describe = batch_describe,
@@ -353,8 +350,6 @@ void queue_lane_end(struct queue_lane *lane, size_t at)
 static void letter_open(void *arg)
 {
     struct letter *letter = arg;
-    // This comes first, so that the sender can fill the next letter meanwhile.
-    atomic_fetch_sub_explicit(&letter->lane->shared_unread_bytes, letter->delivery_bytes, memory_order_relaxed);
     const struct span all = buf_span(&letter->bytes);
     struct block *own = NULL;
     if (letter->has_large_item) {  // Its receiver keeps this memory or moves it, as if it had come from the network.
@@ -383,23 +378,19 @@ static void post_to_worker(struct queue_lane *lane, size_t last_at, struct block
     struct queue_service *to = lane->out.len > 0 && l->peer ? l->peer(l->post_ctx, lane->worker) : NULL;
     if (to) {
         struct letter *letter = mem_alloc(sizeof(*letter));
-        *letter = (struct letter){.lane = lane,
-                                  .to = to,
+        *letter = (struct letter){.to = to,
                                   .receive = l->receive,
                                   .bytes = lane->out,
                                   .lent = block ? block_lend(block, with_room) : NULL,
                                   .tail = tail,
                                   .last_at = last_at,
                                   .has_large_item = lane->has_large_item};
-        letter->delivery_bytes = lane->unposted_bytes;
-        atomic_fetch_add_explicit(&lane->shared_unread_bytes, lane->unposted_bytes, memory_order_relaxed);
         // Large batches alternate with small ones, so their size is forgotten slowly.
         const size_t batch_bytes = lane->has_large_item ? 0 : lane->out.len;
         lane->posted_bytes = max_u64(batch_bytes, min_u64(lane->posted_bytes, LIMIT_FRAME_BYTES) / 8 * 7);
         buf_init(&lane->out);
         l->post(l->post_ctx, lane->worker, letter_open, letter);
     }
-    lane->unposted_bytes = 0;
     lane->has_large_item = false;
     lane->out.len = 0;
 }

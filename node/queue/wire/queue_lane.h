@@ -46,9 +46,6 @@ struct queue_lane {
     size_t posted_bytes;        // The size of the larger recent batches that went to another worker.
     bool has_large_item;        // One of the items for another worker is large enough for a block.
     struct carrier_link *link;  // Always empty if the node is our own.
-    // Bytes of deliveries without credit (queue_legacy.h) for another worker: those in `out`, and those that it has not read yet.
-    size_t unposted_bytes;
-    _Atomic size_t shared_unread_bytes;  // Relaxed, because they guard no other memory.
     uint64_t heard_at;          // When a session that uses it last got an item.
     // queue_lane_line.c
     struct list crowded;

@@ -98,8 +98,6 @@ struct queue_client_consumer {
     uint64_t given_back;   // How many of its unsettled deliveries queue_end.c has returned.
     struct consumer_progress progress;
     struct queue_consumer_inbox inbox;
-    uint64_t taken;        // Bytes since attach or resume,
-    uint64_t told;         // and what of it the leader was told (queue_legacy.h).
     uint64_t waiting;      // Bytes delivered and not taken.
     uint64_t carry;        // Bytes taken that do not make up the front message yet.
     uint32_t uncredited;   // Messages taken since the last credit command.
@@ -284,7 +282,6 @@ void queue_client_active(struct queue_session *s, uint32_t attach, uint32_t cons
 void queue_client_item(struct queue_service *q, const struct queue_item *item);
 
 // Cancels the consumer and, in the same command, gives back what it has not seen and its deliveries up to `overdue`.
-// Needs FEATURE_CONSUMER_CREDIT.
 void queue_client_hand_over(struct queue_session *s, struct queue_client_consumer *c, uint64_t overdue);
 void queue_session_end_waits(struct queue_session *s);  // Those whose commands are applied; all once the session has ended.
 void queue_client_publishes_applied(struct queue_session *s, uint64_t through, const struct queue_seq_range *rejected, uint32_t count);
@@ -384,7 +381,6 @@ struct queue_server_consumer {
     struct queue_turn turn;
     uint64_t cursor;         // Last number sent or skipped; UINT64_MAX: the client does not want this one.
     uint64_t before;         // Last number sent.
-    uint64_t sent, taken;    // Bytes, since attach or resume (queue_legacy.h).
     uint64_t retry_at;       // Cold read failed: not before.
     struct queue_cold *cold, *cold_next;  // The second only beside the first; it holds what comes after.
     struct buf steps;        // When its unsettled deliveries were sent (queue_timeout.c).
@@ -411,7 +407,6 @@ struct queue_server {
     bool is_stopped[QUEUE_STREAMS];
     bool is_expecting[QUEUE_STREAMS];  // EXPECT was sent and nothing came yet.
     bool is_paused;
-    bool is_legacy;               // Its deliveries use no credit (queue_legacy.h).
     uint32_t quiet_bytes;         // Sent in spite of the present pause (queue_turns.c).
     struct queue_receiver *receiver;
     uint64_t unread[QUEUE_CREDITS];  // Bytes of deliveries in this attach that no grant has covered.
@@ -513,7 +508,7 @@ static inline const struct queue_fsm *queue_replica_state(const struct queue_rep
     return r->fsm ? r->fsm : &queue_plain_states[r->is_plain_classic];
 }
 int64_t queue_replica_state_stamp(const struct queue_replica *r);
-// Whether `wanted` has something for the log. Rules that wait for FEATURE_QUEUE_RULES do not count.
+// Whether `wanted` has something for the log. Options that wait for a higher level do not count.
 bool queue_replica_wants_settings(struct queue_replica *r);
 // The machine itself, to be changed: made if there is none, given back by the next apply that leaves it plain.
 struct queue_fsm *queue_replica_machine(struct queue_replica *r);

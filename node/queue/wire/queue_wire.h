@@ -12,39 +12,30 @@ enum queue_item_type {
     // Up.
     QUEUE_ITEM_ATTACH = 1,    // u8 was_open, u32 count, count x queue_cursor_wire.
     QUEUE_ITEM_COMMANDS = 2,  // {u32 length, payload}...
-    QUEUE_ITEM_TAKEN = 3,     // u32 consumer, u64 bytes since attach or resume (queue_legacy.h).
     QUEUE_ITEM_RESUME = 4,    // queue_cursor_wire: a gap; send again what is above it.
     QUEUE_ITEM_PAUSE = 5,     // u8 is_paused.
-    QUEUE_ITEM_INFO = 6,      // The session's counter is the asker's token. u8 is_renewal (none from an older program),
-                              // and u8 1 if it asks for a forecast, which needs CLUSTER_LEVEL_FIFTH. From level 8 on, u8 enum
-                              // queue_condition may follow, and then a consumer: u64 session counter, u32 id, u64 last number.
-    QUEUE_ITEM_PROBE = 7,     // u64 number: is the queue empty? From CLUSTER_LEVEL_FIFTH on.
-    QUEUE_ITEM_GRANT = 8,     // queue_grant_wire, only to a leader that has delivered on credit.
+    QUEUE_ITEM_INFO = 6,      // The session's counter is the asker's token. u8 is_renewal and u8 1 if it asks for a forecast.
+                              // A u8 enum queue_condition may follow, and then a consumer: u64 session counter, u32 id, u64 last number.
+    QUEUE_ITEM_PROBE = 7,     // u64 number: is the queue empty?
+    QUEUE_ITEM_GRANT = 8,     // queue_grant_wire.
     QUEUE_ITEM_ACCEPT = 9,    // queue_offer_wire: the answer to an OFFER.
     QUEUE_ITEM_UP_LAST = 15,
     // Down.
     QUEUE_ITEM_ATTACHED = 16,    // State of the session: queue_applied_wire, ranges; then a query as QUEUE_ITEM_QUERY.
-    QUEUE_ITEM_NOT_LEADER = 17,  // u32 node that leads, 0 unknown; u8 1: an ATTACH that left no trace (none from an older program).
+    QUEUE_ITEM_NOT_LEADER = 17,  // u32 node that leads, 0 unknown; u8 1: an ATTACH that left no trace.
     QUEUE_ITEM_REFUSED = 18,     // The session's counter is used up: open with a new one.
     QUEUE_ITEM_ENDED = 19,       // u8 is_deleted.
     QUEUE_ITEM_APPLIED = 20,     // queue_applied_wire, rejected_count x queue_seq_range.
     QUEUE_ITEM_QUERY = 21,       // queue_query_wire.
     QUEUE_ITEM_DELIVER = 22,     // {queue_delivery_wire, exchange, key, header, body}...
     QUEUE_ITEM_EXPECT = 23,      // u32 stream, u64 seq: go on from there.
-    QUEUE_ITEM_INFO_REPLY = 24,  // u32 rc, u32 hint node, 5 x u64; not from an older program: 3 x u64, struct queue_counters.
-    // From CLUSTER_LEVEL_THIRD on.
+    QUEUE_ITEM_INFO_REPLY = 24,  // u32 rc, u32 hint node, and the counts that queue_question_serve writes.
     QUEUE_ITEM_TIMED_OUT = 25,   // queue_timeout_wire.
     QUEUE_ITEM_REFUSALS = 26,    // u8 ATTACHED or APPLIED, u32 length, struct queue_refusal...; then the body of that type.
-    // From CLUSTER_LEVEL_FOURTH on.
     QUEUE_ITEM_ACTIVE = 27,      // u32: the consumer of this session that is the single active one; 0: none.
-    // From CLUSTER_LEVEL_FIFTH on.
     QUEUE_ITEM_PROBED = 28,      // u64 number of the probe, u8 1 if the queue is certainly empty.
-    // With FEATURE_DELIVERY_GRANTS.
     QUEUE_ITEM_OFFER = 29,       // queue_offer_wire. It replaces the consumer's earlier one.
-    // With FEATURE_DELETION_HOLDS.
     QUEUE_ITEM_HELD = 30,        // No body. Publishes wait, because the queue may be about to be deleted as empty or unused.
-    // Only between the workers of one node.
-    QUEUE_ITEM_DROPPED = 255,    // In place of a DELIVER (queue_legacy.h).
 };
 
 // Each kind of delivery has its own credit, so that none waits for a slow disk or behind large messages.
@@ -55,9 +46,9 @@ enum { QUEUE_ITEM_IS_FLOOD = 1 };  // A flag of COMMANDS: see queue_publish.is_f
 struct queue_item_wire {
     uint32_t len;  // Whole item.
     uint8_t type;
-    uint8_t flags;  // Hints. Releases before 0.6.0 send none and ignore them.
+    uint8_t flags;  // Hints.
     uint8_t reserved;
-    uint8_t credit;  // DELIVER: 1 + the enum queue_credit that its body has used. 0: none, as from an older program.
+    uint8_t credit;  // DELIVER: 1 + the enum queue_credit that its body has used.
     uint64_t group;
     uint64_t incarnation;  // Session.
     uint64_t counter;
@@ -68,15 +59,14 @@ static_assert(sizeof(struct queue_item_wire) == 40, "head of an item");
 
 struct queue_cursor_wire {
     uint64_t last;     // Highest delivery number received.
-    uint64_t waiting;  // Bytes delivered that the client's socket has not taken.
+    uint64_t unused;
     uint32_t consumer;
     uint32_t reserved;
 };
 struct queue_applied_wire {
     uint64_t publish, control;  // Last applied.
     uint32_t rejected_count;
-    // ATTACHED: so many publishes above `publish` the leader has taken already; they are not sent to it again. 0 from an older
-    // program, and else.
+    // ATTACHED: so many publishes above `publish` the leader has taken already; they are not sent to it again. Otherwise 0.
     uint32_t publish_ahead;
 };
 enum queue_get_fault {
@@ -86,7 +76,7 @@ enum queue_get_fault {
 struct queue_query_wire {
     uint64_t seq, number, ready;
     uint32_t kind;
-    uint32_t is_unreadable;  // GET: an enum queue_get_fault if `number` exists and cannot be read. 0 from an older program.
+    uint32_t is_unreadable;  // GET: an enum queue_get_fault if `number` exists and cannot be read.
 };
 struct queue_timeout_wire {
     uint64_t through;  // The deliveries up to this number are overdue.
@@ -94,8 +84,8 @@ struct queue_timeout_wire {
     uint32_t consumer;
     uint32_t reserved;
 };
-enum { QUEUE_DELIVERY_WAS_DELIVERED = 0x8000 };  // In key_len; never set before CLUSTER_LEVEL_THIRD.
-// Likewise, with FEATURE_MQTT_OUTBOX: the position (u64) and the origin's node (u32) stand before the exchange.
+enum { QUEUE_DELIVERY_WAS_DELIVERED = 0x8000 };  // In key_len.
+// Likewise: the position (u64) and the origin's node (u32) stand before the exchange.
 enum { QUEUE_DELIVERY_HAS_POSITION = 0x4000 };
 enum { QUEUE_DELIVERY_HAS_FOLLOWS = 0x1000 };  // So does queue_message.follows (u64), after them.
 enum { QUEUE_DELIVERY_HAS_FOREIGN_COUNTS = 0x2000, QUEUE_DELIVERY_KEY_MASK = 0x0fff };

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/base node/queue/fifo proto gen
-// The byte credit of deliveries between a leader and a session, and the window that older nodes use instead.
-#include "node/base/feature.h"
+// The byte credit of deliveries between a leader and a session.
 #include "tests/unit/node/queue_world.h"
 #include "tests/unit/suite.h"
 
@@ -22,21 +21,12 @@ static bool on_takes(void *ctx, struct queue_session *s, uint64_t bytes)
     return !s->is_paused;
 }
 
-static uint32_t level_before_credit(void *ctx)
-{
-    return feature_level(FEATURE_DELIVERY_GRANTS) - 1;
-}
-
-static void begin(uint32_t node, bool has_credit)
+static void begin(uint32_t node)
 {
     static const struct queue_callbacks CALLBACKS = {.deliver = on_deliver, .takes = on_takes};
     const struct queue_target target = world_target();
     w = world_create(1, settings_plain());
     delivered = 0;
-    if (!has_credit) {
-        w->hosts[LEADER].q->config.level = level_before_credit;
-        w->hosts[LEADER].q->level = 0;
-    }
     publisher = queue_session_open(w->hosts[LEADER].q, &target, &CALLBACKS, NULL);
     session = queue_session_open(w->hosts[node].q, &target, &CALLBACKS, NULL);
     queue_session_consume(session, &(struct queue_consume){.consumer = 1, .tag = span_str("t")});
@@ -88,7 +78,7 @@ static void pause_late(void)
 
 START_TEST(what_is_on_its_way_at_a_pause_is_bounded_and_is_kept)
 {
-    begin(FAR, true);
+    begin(FAR);
     pause_late();
     ck_assert(output_bytes() > 0 && output_bytes() < QUEUE_WINDOW_MAX / 2);
     pause_and_run(false);
@@ -99,7 +89,7 @@ END_TEST
 
 START_TEST(what_was_kept_goes_back_at_a_cancel_or_a_close)
 {
-    begin(FAR, true);
+    begin(FAR);
     pause_late();
     if (_i == 0) {
         queue_session_cancel(session, 1);
@@ -114,7 +104,7 @@ END_TEST
 
 START_TEST(a_new_connection_loses_neither_credit_nor_what_was_kept)
 {
-    begin(FAR, true);
+    begin(FAR);
     pause_late();
     for (int i = 0; i < 20; i++) {
         world_reset_wire(w, FAR, LEADER);
@@ -128,7 +118,7 @@ END_TEST
 
 START_TEST(a_large_message_stays_at_the_leader_until_it_is_accepted)
 {
-    begin(FAR, true);
+    begin(FAR);
     w->frame_rounds[FAR][LEADER] = UINT32_MAX;
     publish(1, LARGE);
     ck_assert_uint_eq(delivered, 0);
@@ -137,39 +127,6 @@ START_TEST(a_large_message_stays_at_the_leader_until_it_is_accepted)
     rounds(w, 50);
     ck_assert_uint_eq(delivered, 1);
     ck_assert_uint_eq(output_bytes(), 0);
-}
-END_TEST
-
-START_TEST(before_the_level_a_remote_consumer_that_takes_nothing_gets_a_window_and_one_message)
-{
-    enum { WINDOW_COUNT = (1 << 20) / SMALL + 1 };
-    begin((uint32_t)_i, false);
-    publish(COUNT, SMALL);
-    ck_assert_uint_eq(delivered, WINDOW_COUNT);
-    queue_session_taken(session, 1, 3ull * SMALL);
-    rounds(w, 20);
-    ck_assert_uint_eq(delivered, WINDOW_COUNT + 3);
-    pause_and_run(true);
-    queue_session_taken(session, 1, 10 << 20);
-    rounds(w, 20);
-    ck_assert_uint_eq(delivered, WINDOW_COUNT + 3);
-    pause_and_run(false);
-    ck_assert_uint_eq(delivered, 2 * WINDOW_COUNT + 3);
-
-    w->hosts[LEADER].q->config.level = NULL;
-    queue_session_taken(session, 1, 3ull * SMALL);
-    rounds(w, 100);
-    ck_assert_uint_eq(delivered, COUNT);
-}
-END_TEST
-
-START_TEST(before_the_level_what_is_on_its_way_at_a_pause_is_asked_for_again)
-{
-    begin(FAR, false);
-    pause_late();
-    ck_assert_uint_eq(output_bytes(), 0);
-    pause_and_run(false);
-    ck_assert_uint_gt(delivered, 0);
 }
 END_TEST
 
@@ -182,8 +139,5 @@ int main(void)
     tcase_add_loop_test(t, what_was_kept_goes_back_at_a_cancel_or_a_close, 0, 2);
     tcase_add_test(t, a_new_connection_loses_neither_credit_nor_what_was_kept);
     tcase_add_test(t, a_large_message_stays_at_the_leader_until_it_is_accepted);
-    tcase_add_loop_test(
-        t, before_the_level_a_remote_consumer_that_takes_nothing_gets_a_window_and_one_message, 2, FAR + 1);
-    tcase_add_test(t, before_the_level_what_is_on_its_way_at_a_pause_is_asked_for_again);
     return suite_run("queue_grants", t);
 }

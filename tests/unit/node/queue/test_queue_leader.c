@@ -114,7 +114,7 @@ static void start_at(struct queue_settings settings, uint32_t at_level)
 
 static void start(struct queue_settings settings)
 {
-    start_at(settings, CLUSTER_LEVEL_THIRD);
+    start_at(settings, CLUSTER_LEVEL_OWN);
 }
 
 static void open_on(int where, struct client *c)
@@ -522,47 +522,6 @@ START_TEST(drops_at_the_delivery_limit_are_logged_at_a_bounded_rate)
 }
 END_TEST
 
-static void require_released_command(struct span payload)
-{
-    struct queue_command c;
-    ck_assert_int_eq(queue_command_decode(payload, &c), RC_OK);
-    ck_assert(c.fixed.kind <= QUEUE_COMMAND_RESUME_ACTIVE && c.fixed.flags < QUEUE_FLAG_HAS_TIMEOUT);
-    ck_assert(c.fixed.kind != QUEUE_COMMAND_END || payload.len == sizeof(c.fixed));
-    for (uint32_t i = 0; c.fixed.kind == QUEUE_COMMAND_SETTLE && i < c.settle.count; i++) {
-        struct queue_settle_wire range;
-        memcpy(&range, c.settle.ranges.ptr + i * sizeof(range), sizeof(range));
-        ck_assert_uint_le(range.how, QUEUE_DISCARD);
-    }
-}
-
-START_TEST(nothing_new_enters_the_log_before_every_node_knows_it)
-{
-    struct queue_settings settings = settings_plain();
-    settings.has_message_ttl = true;
-    struct client c;
-    start_at(settings, CLUSTER_LEVEL_SECOND);
-    open_on(_i, &c);
-    queue_session_consume(c.session, &(struct queue_consume){.consumer = 1, .has_timeout = true});
-    publish(&c, 3, 1);
-    rounds(w, 50);
-    queue_session_settle(c.session, 1, 1, 1, QUEUE_UNSEEN);
-    queue_session_settle(c.session, 1, 2, 2, QUEUE_REJECT);
-    queue_session_close(c.session, QUEUE_END_DISCONNECTED);
-    rounds(w, 50);
-    ck_assert(state()->ready_count == 2 && !state()->extra);
-    for (uint64_t i = 0; i < w->last; i++) {
-        if (w->log[i].kind == RECORD_ENTRY) {
-            require_released_command(w->log[i].payload);
-        }
-    }
-    level = CLUSTER_LEVEL_THIRD;
-    queue_service_nodes_changed(w->hosts[1].q);
-    rounds(w, 50);
-    ck_assert(state()->settings.has_message_ttl);
-    world_destroy(w);
-}
-END_TEST
-
 // The leader's worker reads its clock, loses the processor for 100 ms, and reads the publish in the same
 // turn.
 START_TEST(a_delay_does_not_start_before_its_message_has_arrived)
@@ -629,7 +588,7 @@ static struct queue_service *keep_one_without_metadata(void)
 {
     static struct client c;
     static uint32_t barriers;
-    start_at(settings_keeping(1000), feature_level(FEATURE_KEPT_MESSAGES));
+    start_at(settings_keeping(1000), CLUSTER_LEVEL_OWN);
     open_on(0, &c);
     publish(&c, 1, -1);
     rounds(w, 40);
@@ -679,7 +638,7 @@ START_TEST(a_deleted_replica_that_gets_a_snapshot_is_not_listed_as_keeping)
     struct queue_settings settings = settings_keeping(60000);
     settings.dead_lettering = QUEUE_DEAD_LETTER_AT_MOST_ONCE;
     struct client c;
-    start_at(settings, feature_level(FEATURE_KEPT_MESSAGES));
+    start_at(settings, CLUSTER_LEVEL_OWN);
     open_on(0, &c);
     publish(&c, 1, -1);
     while (queue_fsm_dead_count(state()) == 0) {
@@ -727,7 +686,6 @@ int main(void)
                         QUEUE_DEAD_LETTER_AT_MOST_ONCE, QUEUE_DEAD_LETTER_AT_LEAST_ONCE + 1);
     tcase_add_test(t, a_dead_letter_that_was_read_is_still_sent_when_its_queue_is_deleted);
     tcase_add_test(t, drops_at_the_delivery_limit_are_logged_at_a_bounded_rate);
-    tcase_add_loop_test(t, nothing_new_enters_the_log_before_every_node_knows_it, 0, 2);
     tcase_add_loop_test(t, a_delay_does_not_start_before_its_message_has_arrived, 0, 2);
     tcase_add_test(t, a_replica_without_a_log_takes_no_message_before_the_metadata_is_current);
     tcase_add_loop_test(t, kept_messages_go_by_the_policy_that_their_node_has_missed, 0, 3);
