@@ -10,6 +10,7 @@ import pytest
 import sandbox
 from dev_node import THREE_COMMANDS, Account
 from namespaces import unshare
+from warren import PREVIOUS_RELEASE
 
 TOP = Path(sandbox.TOP)
 TRACKED = subprocess.check_output(["git", "ls-files"], cwd=TOP, text=True).split()
@@ -115,8 +116,7 @@ def test_the_pages_that_the_code_names_exist():
 
 def test_what_released_programs_and_alert_rules_point_to_exists():
     reference = TOP / "docs/reference"
-    releases = re.findall(r"^\| [\d.]+ \| `(\w+)`", (reference / "releases.md").read_text(), re.M)
-    shipped = [*releases, "HEAD", "--", "deploy/monitoring"]
+    shipped = [PREVIOUS_RELEASE, "HEAD", "--", "deploy/monitoring"]
     paths = matches(PAGE_PATH, *shipped)
     assert paths and [path for path in paths if not (TOP / path).exists()] == []
 
