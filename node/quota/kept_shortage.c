@@ -4,7 +4,6 @@
 // Near an alarm, a survey passes through the workers and counts what the replicas here keep. Worker 0 makes a
 // cut of it, and sends that to every node, because only a leader can remove them. A lost cut is made again.
 // The messages that leaders keep for a slow standby give way by the same rule.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
@@ -162,8 +161,7 @@ void quota_service_set_headroom(struct quota_service *q, struct headroom disk, s
     unpin_if_short(q, now_ns);
     const uint64_t for_watches = disk.bytes > 0 ? (uint64_t)disk.bytes / WATCH_DISK_PART : 0;
     atomic_store_explicit(&q->shared_watch_disk_bytes, for_watches / q->config.workers, memory_order_relaxed);
-    if (now_ns < s->survey_at || !config || !needs_survey(q) ||
-        !feature_is_enabled(FEATURE_KEPT_MESSAGES, broker_level(config->broker))) {
+    if (now_ns < s->survey_at || !config || !needs_survey(q)) {
         return;
     }
     s->survey_at = UINT64_MAX;

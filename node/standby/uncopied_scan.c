@@ -122,7 +122,7 @@ static bool on_message(void *ctx, const struct queue_scanned *m)
     if (m->id > s->range.copied || m->is_transient) {
         s->messages++;
         if (!s->only_counts) {
-            backup_message_put(&s->batch, m, BACKUP_VERSION);
+            backup_message_put(&s->batch, m);
         }
     }
     return s->batch.len < BACKUP_BATCH_BYTES;

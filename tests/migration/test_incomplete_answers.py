@@ -105,8 +105,7 @@ def test_publish_sends_no_message_again_that_it_cannot_count(s, warren, key):
 def test_backup_and_restore_report_no_total_that_they_were_not_told(s, warren, tmp_path):
     s.run("--from")
     s.fill(warren, "q", "classic", range(3))
-    for verb, key in [("backup_read", "messages"), ("backup_mqtt", "messages"), ("backup_cut", "cut"),
-                      ("backup_definitions", "left_out")]:
+    for verb, key in [("backup_read", "messages"), ("backup_mqtt", "messages"), ("backup_cut", "cut")]:
         with answers_without(s, verb, key) as control:
             done = ctl(s, control, "backup", tmp_path / "file")
         assert done.returncode != 0 and f"lacks the number '{key}'" in done.stderr

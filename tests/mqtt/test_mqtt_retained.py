@@ -73,15 +73,12 @@ def test_a_restored_session_is_resent_the_large_messages_that_were_replaced(tmp_
     sent = {"replaced": data(70_000), "cleared": data(1_300_000), "later": data(1_200_000)}
     with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt"}) as one, connect(one) as publisher:
         retain(publisher, sent)
-        one.ctl("n1", "backup", tmp_path / "without pins")
-        assert (tmp_path / "without pins").read_bytes()[:12] == b"WARRENBK\3\0\0\0"
         for i, topic in enumerate(sent):
             with connect(one, client_id=f"device{i}", clean=False, session_expiry=3600) as device:
                 device.subscribe(topic, 1)
                 assert device.expect(PUBLISH).payload == sent[topic]
         retain(publisher, {"replaced": b"new", "cleared": b""})
         assert one.json("n1", "backup", tmp_path / "backup")["mqtt_records"] == 5
-        assert (tmp_path / "backup").read_bytes()[:12] == b"WARRENBK\4\0\0\0"
     with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt"}) as blank:
         for _ in range(2):
             assert blank.json("n1", "restore", "--overwrite", tmp_path / "backup")["mqtt_records"] == 5

@@ -241,14 +241,10 @@ def test_doctor_names_a_paused_queue_in_place_of_its_stuck_consumer(cluster, cha
 
 
 def test_a_backup_keeps_the_pause_and_the_rate_and_definitions_only_the_rate(cluster, channel, tmp_path):
-    def version(file):
-        return int.from_bytes(file.read_bytes()[8:12], "little")
-
     names = ["empty", "full", "running", "timed"]
     for name in names:
         declare(channel, name, "classic" if name == "timed" else "quorum", delivery_rate=1000)
     publish(channel, "full", b"1", b"2")
-    cluster.ctl("n1", "backup", tmp_path / "plain")
     exported = Api(cluster).get("definitions")["queues"]
     cluster.ctl("n1", "pause_queue", "empty")
     cluster.ctl("n1", "pause_queue", "full")
@@ -256,7 +252,6 @@ def test_a_backup_keeps_the_pause_and_the_rate_and_definitions_only_the_rate(clu
     until = datetime.datetime.fromisoformat(*row(cluster, "timed", "paused_until"))
     assert Api(cluster).get("definitions")["queues"] == exported
     cluster.ctl("n2", "backup", tmp_path / "paused")
-    assert (version(tmp_path / "plain"), version(tmp_path / "paused")) == (2, 3)
     for name in names:
         channel.queue_delete(name)
     declare(channel, "full", delivery_rate=1000)

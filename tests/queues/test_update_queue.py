@@ -401,10 +401,6 @@ def test_the_route_refuses_a_body_that_it_does_not_understand(cluster, api):
 # ---- definitions, backups and levels ----
 
 
-def version_of(backup):
-    return int.from_bytes(backup.read_bytes()[8:12], "little")
-
-
 def test_an_export_has_the_new_arguments_and_a_backup_both_sets(cluster, api, tmp_path):
     for kind in TYPES:
         cluster.declare("n1", kind, table(kind, max_length_bytes=10**9))
@@ -416,7 +412,6 @@ def test_an_export_has_the_new_arguments_and_a_backup_both_sets(cluster, api, tm
     assert {q["name"]: q["arguments"] for q in exported} == {kind: table(kind) for kind in TYPES}
     assert "previous" not in json.dumps(exported)
     cluster.ctl("n1", "backup", tmp_path / "after")
-    assert (version_of(tmp_path / "before"), version_of(tmp_path / "after")) == (2, 5)
     for file in "before", "after":
         for kind in TYPES:
             cluster.ctl("n1", "delete_queue", kind)

@@ -4,8 +4,6 @@
 // The leader of a queue keeps a scan open between the requests, and fills the next batch while the last one
 // travels. If the scan is lost, warrenctl starts that queue again.
 #include "node/mgmt/backup/backup.h"
-#include "node/base/feature.h"
-#include "node/broker/policies/level_hold.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/free_memory.h"
@@ -28,11 +26,6 @@ const struct broker_queue *request_backup_queue(struct mgmt_request *r)
     return q;
 }
 
-static int request_format(struct mgmt_request *r)
-{
-    return number_or(r->request, "format", 0) >= BACKUP_VERSION ? BACKUP_VERSION : 1;
-}
-
 json_t *backup_batch_answer(struct span batch, uint64_t messages, json_t *cursor)
 {
     json_t *answer =
@@ -51,7 +44,6 @@ struct export
     struct mgmt_timer idle;
     uint64_t token, group, cut;
     uint32_t worker;
-    int format;
     bool is_filling;  // What follows belongs to the queue's worker meanwhile.
     struct queue_scan *scan;
     bool is_open;
@@ -74,7 +66,7 @@ static void on_filled(void *arg);
 static bool on_message(void *ctx, const struct queue_scanned *m)
 {
     struct export *e = ctx;
-    backup_message_put(&e->batch, m, e->format);
+    backup_message_put(&e->batch, m);
     e->messages++;
     return e->batch.len < BACKUP_BATCH_BYTES;
 }
@@ -101,7 +93,7 @@ static void fill(void *arg)
                                                                .is_whole = true,
                                                                .keeps_group_order = true,
                                                                .cut = e->cut,
-                                                               .has_ids = e->format > 1,
+                                                               .has_ids = true,
                                                                .each = on_message,
                                                                .done = on_scan_done,
                                                                .ctx = e});
@@ -192,7 +184,6 @@ static void local_backup_open(struct mgmt_request *r)
     struct export *e = mem_zalloc(sizeof(*e));
     e->mgmt = c;
     e->request = r;
-    e->format = request_format(r);
     e->cut = request_backup_cut(r);
     e->token = c->started_ns + ++c->exports_count;  // A token of the previous process must not match.
     e->group = strtoull(request_arg(r, 0), NULL, 10);
@@ -246,7 +237,7 @@ static void backup_read(struct mgmt_request *r)
                  pass_answer, r);
     } else {
         json_t *request = json_pack("{s:s, s:i, s:I, s:[o]}", "verb", "local_backup_open", "format",
-                                    request_format(r), "cut", (json_int_t)request_backup_cut(r), "args",
+                                    BACKUP_VERSION, "cut", (json_int_t)request_backup_cut(r), "args",
                                     json_sprintf("%llu", (unsigned long long)q->target->group));
         mgmt_ask_leader(r->mgmt, q->target,
                         &(struct leader_question){.request = request, .done = pass_answer, .ctx = r});
@@ -255,27 +246,27 @@ static void backup_read(struct mgmt_request *r)
 
 static void on_exported(void *ctx, json_t *document, size_t left_out)
 {
-    const struct mgmt_request *r = ctx;
     if (!document) {
         mgmt_answer(ctx, free_memory_answer_refusal());
         return;
     }
-    // An older leader leaves the queue's TTL out of the deadline of a message that arrives during a cut.
-    if (feature_is_enabled(FEATURE_MOVED_DEADLINES, broker_level(r->mgmt->broker))) {
-        json_object_set_new(document, "warren_exact_deadlines", json_true());
-    }
-    mgmt_answer(ctx, json_pack("{s:i, s:o, s:I, s:i, s:b}", "exit", EXIT_OK, "object", document, "left_out",
-                               (json_int_t)left_out, "format", BACKUP_VERSION, "has_cuts", true));
+    json_object_set_new(document, "warren_exact_deadlines", json_true());
+    // Only the warrenctl of 0.8.0 reads "left_out" and "has_cuts".
+    mgmt_answer(ctx, json_pack("{s:i, s:o, s:i, s:I, s:b}", "exit", EXIT_OK, "object", document, "format",
+                               BACKUP_VERSION, "left_out", (json_int_t)left_out, "has_cuts", true));
 }
 
 // Unlike export_definitions it passes a read barrier, so no queue that has confirmed a message is missing.
 static void backup_definitions(struct mgmt_request *r)
 {
-    if (request_format(r) > 1) {
-        definitions_export_backup(r->mgmt, on_exported, r);
-    } else {
-        definitions_export(r->mgmt, NULL, on_exported, r);
-    }
+    definitions_export_backup(r->mgmt, on_exported, r);
+}
+
+// The warrenctl of 0.8.0 chooses the file's version by this answer. With "has_pins" it takes one that has a
+// place for everything, so it never has to start again.
+static void backup_mqtt_probe(struct mgmt_request *r)
+{
+    mgmt_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "has_pins", true));
 }
 
 static const struct mgmt_op ops[] = {
@@ -301,6 +292,7 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_IN_CLI,
      .timeout_s = 600},
     {.name = "backup_definitions", .run = backup_definitions, .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY},
+    {.name = "backup_mqtt_probe", .run = backup_mqtt_probe, .flags = MGMT_INTERNAL},
     {.name = "backup_read", .run = backup_read, .usage = "[CURSOR]", .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
     {.name = "local_backup_open", .run = local_backup_open, .usage = "GROUP", .flags = MGMT_INTERNAL},
     {.name = "local_backup_next", .run = local_backup_next, .usage = "TOKEN", .flags = MGMT_INTERNAL},

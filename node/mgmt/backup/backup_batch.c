@@ -5,9 +5,9 @@
 
 enum { KEY_HIDDEN = 0x8000, KEY_MAX = 0x7fff };
 
-// The first byte of a message. Version 1 has only the state.
+// The first byte of a message.
 enum { STATE_MASK = 0x03, REASON_SHIFT = 2, REASON_MASK = 0x07, FLAG_ON_DISK = 0x80, UNUSED_BITS = 0x60 };
-// The reason of a delayed message that has a deferral token. Earlier releases restore it without the token.
+// The reason of a delayed message that has a deferral token.
 enum { REASON_DEFERRED = 1 };
 
 static uint8_t first_byte(const struct queue_scanned *m)
@@ -20,12 +20,10 @@ static uint8_t first_byte(const struct queue_scanned *m)
     return (uint8_t)(m->state | reason << REASON_SHIFT | (is_on_disk_anyway ? FLAG_ON_DISK : 0));
 }
 
-void backup_message_put(struct buf *to, const struct queue_scanned *m, int version)
+void backup_message_put(struct buf *to, const struct queue_scanned *m)
 {
-    struct convert_buffers buffers = {0};  // Version 1 has no tags.
-    const struct stored_message message = version > 1 ? m->message : message_converted(&m->message, &buffers);
-    const struct stored_message *stored = &message;
-    buf_u8(to, version > 1 ? first_byte(m) : (uint8_t)m->state);
+    const struct stored_message *stored = &m->message;
+    buf_u8(to, first_byte(m));
     buf_u32(to, m->acquired_count);
     buf_u32(to, m->delivery_count);
     buf_u64(to, (uint64_t)m->ttl_ms);
@@ -40,7 +38,6 @@ void backup_message_put(struct buf *to, const struct queue_scanned *m, int versi
     buf_str32(to, stored->header);
     buf_str32(to, stored->annotations);
     buf_str32(to, stored->body);
-    convert_buffers_deinit(&buffers);
 }
 
 static void read_keys(struct reader *r, struct buf *keys, struct stored_message *out)
@@ -58,16 +55,21 @@ static void read_keys(struct reader *r, struct buf *keys, struct stored_message 
     out->bcc = hidden;
 }
 
+// Frozen, for backups of version 1: they do not say why a dead letter died, so it is read as a ready message.
+static enum queue_message_state state_of(unsigned state, unsigned reason)
+{
+    return state == QUEUE_IS_DEAD_LETTER && reason == 0 ? QUEUE_IS_READY : (enum queue_message_state)state;
+}
+
 bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanned *out)
 {
     const uint8_t first = reader_u8(r);
     const unsigned state = first & STATE_MASK, reason = first >> REASON_SHIFT & REASON_MASK;
-    *out =
-        (struct queue_scanned){.state = state == QUEUE_IS_DEAD_LETTER && reason == 0 ? QUEUE_IS_READY : state,
-                               .reason = reason > 0 ? reason - 1 : 0,
-                               .is_transient = !(first & FLAG_ON_DISK),
-                               .is_deferred = state == QUEUE_IS_DELAYED && reason == REASON_DEFERRED,
-                               .acquired_count = reader_u32(r)};
+    *out = (struct queue_scanned){.state = state_of(state, reason),
+                                  .reason = reason > 0 ? reason - 1 : 0,
+                                  .is_transient = !(first & FLAG_ON_DISK),
+                                  .is_deferred = state == QUEUE_IS_DELAYED && reason == REASON_DEFERRED,
+                                  .acquired_count = reader_u32(r)};
     out->delivery_count = reader_u32(r);
     out->ttl_ms = (int64_t)reader_u64(r);
     out->due_ms = (int64_t)reader_u64(r);

@@ -9,14 +9,14 @@
 // which the allocator reuses; a larger one is mapped afresh, and its page faults cost more than the copying.
 enum { BACKUP_BATCH_BYTES = 896 << 10 };
 
-// The version of the format. Requests between warrenctl and nodes name it in "format", and mean 1 without.
-enum { BACKUP_VERSION = 2 };
+// The version of the format. Each version only adds to the one before, so one reader takes them all.
+enum { BACKUP_VERSION = 5 };
 
 enum backup_content { BACKUP_OF_MESSAGES, BACKUP_OF_CHUNKS, BACKUP_OF_IDS };
 
-void backup_message_put(struct buf *to, const struct queue_scanned *m, int version);
+void backup_message_put(struct buf *to, const struct queue_scanned *m);
 // Reads the next message, without an id. Its routing keys are kept in `keys`, which is overwritten. Returns
-// false if it is malformed. Version 1 does not say why a dead letter died, so such a one is read as ready.
+// false if it is malformed.
 // is_transient is false only if the message was on disk although its properties did not ask for that.
 MUST_USE bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanned *out);
 

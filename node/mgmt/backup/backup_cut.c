@@ -149,7 +149,6 @@ struct cutting {
     uint64_t token;
     struct buf marked;  // The ids of the nodes that have marked, as uint32_t.
     uint32_t waiting;
-    bool has_older_node;
 };
 
 static json_t *step_request(const char *step, uint64_t token)
@@ -177,8 +176,7 @@ static void on_closed(void *ctx, json_t *answer)
     if (--c->waiting > 0) {
         return;
     }
-    mgmt_answer(c->request, json_pack("{s:i, s:I, s:b}", "exit", EXIT_OK, "cut", (json_int_t)c->token,
-                                      "has_older_node", c->has_older_node));
+    mgmt_answer(c->request, json_pack("{s:i, s:I}", "exit", EXIT_OK, "cut", (json_int_t)c->token));
     buf_deinit(&c->marked);
     free(c);
 }
@@ -186,11 +184,9 @@ static void on_closed(void *ctx, json_t *answer)
 static void on_marked(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct cutting *c = ctx;
-    const int exit_code = answer_exit(answer);
-    if (exit_code == EXIT_OK) {
+    if (answer_exit(answer) == EXIT_OK) {
         buf_u32(&c->marked, node_id);
     }
-    c->has_older_node |= exit_code == EXIT_USAGE;
 }
 
 static void on_all_marked(void *ctx)

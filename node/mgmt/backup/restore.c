@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The node's side of `warrenctl restore`: what a queue holds, deleting what is to be replaced, and
 // appending one batch to a queue.
-#include "node/base/feature.h"
 #include "node/mgmt/backup/backup.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/messages/appender.h"
@@ -139,16 +138,15 @@ static bool is_overdue(const struct queue_scanned *m)
 }
 
 // RabbitMQ does not apply a TTL to the messages that are older than it, so they can have more time left.
-static uint8_t restored_as(const struct queue_scanned *m, uint32_t level, bool keeps_deadlines)
+static uint8_t restored_as(const struct queue_scanned *m, bool keeps_deadlines)
 {
-    if (m->is_deferred && feature_is_enabled(FEATURE_DEFERRAL_TOKENS, level)) {
+    if (m->is_deferred) {
         return QUEUE_RESTORED_DEFERRED;
     }
     if (m->state == QUEUE_IS_DEAD_LETTER) {
         return (uint8_t)(QUEUE_RESTORED_DEAD_LETTER + m->reason);
     }
-    if (keeps_deadlines && m->state != QUEUE_IS_DELAYED && !is_overdue(m) &&
-        feature_is_enabled(FEATURE_MOVED_DEADLINES, level)) {
+    if (keeps_deadlines && m->state != QUEUE_IS_DELAYED && !is_overdue(m)) {
         return QUEUE_RESTORED_WITH_DEADLINE;
     }
     return m->state == QUEUE_IS_DELAYED && m->acquired_count > 0 ? QUEUE_RESTORED_RETRY : QUEUE_RESTORED;
@@ -169,47 +167,37 @@ static int64_t restored_ttl_ms(const struct queue_scanned *m)
     return own_ms >= 0 ? own_ms : -1;
 }
 
-static void write_messages(struct mgmt_request *r, struct appender *a, struct span batch, bool is_exact)
+static void write_messages(struct mgmt_request *r, struct appender *a, struct span batch)
 {
     const bool skips_living = has_part(r, "dead_letters"), skips_dead = has_part(r, "living");
     const bool keeps_deadlines = json_is_true(json_object_get(r->request, "keeps_deadlines"));
     const int64_t now_ms = host_time_ms(r->mgmt->config.host);
     struct reader reader = reader_of(batch);
     struct buf keys = {0};
-    struct convert_buffers buffers = {0};
     for (struct queue_scanned m; reader_left(&reader) > 0 && backup_message_read(&reader, &keys, &m);) {
         if (m.state == QUEUE_IS_DEAD_LETTER ? skips_dead : skips_living) {
             continue;
-        }
-        if (!is_exact) {
-            m.message = message_converted(&m.message, &buffers);
         }
         struct queue_publish p = queue_publish_of(&m.message);
         p.expiry_ms = restored_ttl_ms(&m);
         p.delay_ms = m.due_ms > now_ms ? m.due_ms - now_ms : 0;
         p.is_persistent |= !m.is_transient;
-        p.restored = is_exact ? restored_as(&m, metastore_level(r->mgmt->metastore, 0), keeps_deadlines)
-                              : QUEUE_NOT_RESTORED;
+        p.restored = restored_as(&m, keeps_deadlines);
         appender_message(a, &p);
     }
-    convert_buffers_deinit(&buffers);
     buf_deinit(&keys);
 }
 
-// Without FEATURE_REPEATED_PUBLISHES, the queue passes over the ids that were in doubt.
-static void write_ids(struct mgmt_request *r, struct appender *a, struct span batch)
+static void write_ids(struct appender *a, struct span batch)
 {
-    const bool knows_repeats =
-        feature_is_enabled(FEATURE_REPEATED_PUBLISHES, metastore_level(r->mgmt->metastore, 0));
     const struct span key = span_str("");
-    appender_message(
-        a, &(struct queue_publish){.routing_keys = &key,
-                                   .routing_keys_count = 1,
-                                   .body = batch,
-                                   .expiry_ms = -1,
-                                   .is_persistent = true,
-                                   .repeat = knows_repeats ? QUEUE_MAY_BE_REPEATED : QUEUE_NEVER_REPEATED,
-                                   .restored = QUEUE_RESTORED_IDS});
+    appender_message(a, &(struct queue_publish){.routing_keys = &key,
+                                                .routing_keys_count = 1,
+                                                .body = batch,
+                                                .expiry_ms = -1,
+                                                .is_persistent = true,
+                                                .repeat = QUEUE_MAY_BE_REPEATED,
+                                                .restored = QUEUE_RESTORED_IDS});
 }
 
 struct import {
@@ -248,17 +236,6 @@ static bool is_valid(const struct broker_queue *q, struct span batch, enum backu
                                        : backup_batch_check(batch, content, counts);
 }
 
-// Whether something would be lost if the batch were published like new messages.
-static bool needs_exact_restore(const struct broker_queue *q, enum backup_content content,
-                                const struct backup_counts *counts)
-{
-    struct queue_settings s;
-    broker_queue_settings(q, &s);
-    return content == BACKUP_OF_IDS ||
-           (content == BACKUP_OF_MESSAGES &&
-            (counts->dead_letters > 0 || s.max_length >= 0 || s.max_length_bytes >= 0));
-}
-
 static void restore_write(struct mgmt_request *r)
 {
     const struct broker_queue *q = request_backup_queue(r);
@@ -268,7 +245,6 @@ static void restore_write(struct mgmt_request *r)
     const enum backup_content content = queue_type_traits(q->type)->has_driver ? BACKUP_OF_CHUNKS
                                         : has_part(r, "ids")                   ? BACKUP_OF_IDS
                                                                                : BACKUP_OF_MESSAGES;
-    const bool is_exact = feature_is_enabled(FEATURE_EXACT_RESTORE, metastore_level(r->mgmt->metastore, 0));
     const struct span batch = json_attachment(r->request);
     struct backup_counts counts = {0};
     if (r->mgmt->config.alarms->all != 0) {
@@ -276,17 +252,14 @@ static void restore_write(struct mgmt_request *r)
                                  "publishing is blocked by a memory or disk alarm", "again", true));
     } else if (batch.len == 0 || !is_valid(q, batch, content, &counts)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another type of queue");
-    } else if (!is_exact && needs_exact_restore(q, content, &counts)) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s" FEATURE_UNTIL_UPGRADED,
-                  feature_refusal(FEATURE_EXACT_RESTORE));
     } else if (content == BACKUP_OF_CHUNKS) {
         write_parts(r, q, batch);
     } else {
         struct appender *a = appender_open(r->mgmt->queues, q->target);
         if (content == BACKUP_OF_IDS) {
-            write_ids(r, a, batch);
+            write_ids(a, batch);
         } else {
-            write_messages(r, a, batch, is_exact);
+            write_messages(r, a, batch);
         }
         appender_finish(a, r, on_messages_written, r);
     }

@@ -35,7 +35,7 @@ static void local_delay_expiry(struct mgmt_request *r)
     mgmt_visit_workers(r->mgmt, delay_on_worker, answer_ok, r);
 }
 
-// A node that is down leads no queue, and the restore notices a queue that an older node lets expire.
+// A node that is down leads no queue.
 static void ignore_answer(void *ctx, uint32_t node_id, json_t *answer)
 {
     (void)ctx;

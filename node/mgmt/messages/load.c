@@ -12,7 +12,6 @@
 // With --reference the target is a stream, which drops the sequences that it already has.
 // streams/load_position.c gives the last of them.
 #include "node/base/base64.h"
-#include "node/base/feature.h"
 #include "node/base/slice.h"
 #include "node/broker/policies/compatibility.h"
 #include "node/broker/vhost_state.h"
@@ -63,8 +62,7 @@ static void on_appended(void *ctx, const struct append_result *result)
 
 static bool exceeds_limits(const struct load *l)
 {
-    return json_is_true(json_object_get(l->request->request, "exceeds_limits")) &&
-           feature_is_enabled(FEATURE_EXACT_RESTORE, broker_level(l->request->mgmt->broker));
+    return json_is_true(json_object_get(l->request->request, "exceeds_limits"));
 }
 
 static bool has_length_limit(const struct load *l)
@@ -181,8 +179,7 @@ static enum queue_restored way_in(const struct load *l, const struct broker_queu
     }
     struct queue_rules rules;
     broker_queue_rules(q, &rules);
-    if (l->limits.is_log || !l->limits.drops_head || rules.group_max_length > 0 ||
-        !feature_is_enabled(FEATURE_EXACT_RESTORE, broker_level(l->request->mgmt->broker))) {
+    if (l->limits.is_log || !l->limits.drops_head || rules.group_max_length > 0) {
         return QUEUE_NOT_RESTORED;
     }
     return QUEUE_RESTORED;
@@ -236,12 +233,6 @@ static void load_messages(struct mgmt_request *r)
     }
     if (r->mgmt->config.alarms->all != 0) {
         mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "Warren has a memory or disk alarm");
-        return;
-    }
-    if (request_flag(r, "exempt-from-ttl") &&
-        !feature_is_enabled(FEATURE_MOVED_DEADLINES, broker_level(r->mgmt->broker))) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s" FEATURE_UNTIL_UPGRADED,
-                  feature_refusal(FEATURE_MOVED_DEADLINES));
         return;
     }
     const char *reference = request_option(r, "reference", NULL);

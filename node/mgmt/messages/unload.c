@@ -2,9 +2,7 @@
 // unload_messages reads the first ready or delayed messages of a queue for `migrate --to`. The answer's
 // attachment has them as records (load_record.h) whose sequences are their ids. They stay in the queue until
 // the sender deletes them, so an interruption counts as no delivery, and a pause or a rate holds none back.
-// Messages of AMQP 1.0 are converted, unless the request has "keeps_amqp10". The answer then has it too,
-// unless this node or the leader runs 0.6.0 and has converted them all the same.
-#include "node/base/feature.h"
+// Messages of AMQP 1.0 are converted, unless the request has "keeps_amqp10". The answer then has it too.
 #include "node/broker/queues.h"
 #include "node/mgmt/messages/message_filter.h"
 #include "node/mgmt/queues/ask_leader.h"
@@ -16,12 +14,6 @@ static void on_read(void *ctx, json_t *answer)
 
 static void unload_messages(struct mgmt_request *r)
 {
-    // An older leader would take the unknown action for a deletion.
-    if (!feature_is_enabled(FEATURE_CLOSED_VHOSTS, broker_level(r->mgmt->broker))) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
-                  "messages cannot be moved to another broker until every node runs this version of Warren");
-        return;
-    }
     const struct broker_queue *q = request_readable_queue(r);
     if (!q) {
         return;

@@ -16,19 +16,18 @@ json_t *arrival_count(struct target *t, json_t *queue, struct queue_count *out)
 {
     json_t *answer = backup_ask(t, backup_request(t, "restore_probe", queue));
     *out = (struct queue_count){.exists = answer_is_ok(answer),
-                                .has_content = json_is_false(json_object_get(answer, "is_empty")),
-                                .kept = count_or(answer, "kept", 0)};  // There were none before 0.7.0.
+                                .has_content = json_is_false(json_object_get(answer, "is_empty"))};
     if (!answer_is_ok(answer) && !backup_is_not_found(answer)) {
         return answer;
     }
-    // Before 0.5.0, a node tells only whether the queue is empty.
     struct required r = {.object = answer};
-    if (json_object_get(answer, "messages") || json_object_get(answer, "ready")) {
+    if (out->exists) {
         out->backlog.messages = required_count(&r, "messages");
         out->backlog.ready = required_count(&r, "ready");
         out->backlog.ready_bytes = required_count(&r, "ready_bytes");
         out->pushed_out = required_count(&r, "pushed_out");
         out->expired = required_count(&r, "expired");
+        out->kept = required_count(&r, "kept");
     }
     json_decref(answer);
     return required_error(&r);

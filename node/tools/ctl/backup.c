@@ -28,8 +28,6 @@ struct backup {
     struct backup_cut cut;
     bool is_last_cut;
     json_t *outside_cut;         // The queues that were saved as of a later moment.
-    bool has_mqtt;               // The node knows the requests for it.
-    uint32_t *version;           // The one that the file needs. This outlasts the attempt.
     json_int_t paused_until_ms;  // Of the queue that was read last, as in struct queue_info.
     uint64_t damaged;            // Messages that their queues could not read.
     uint64_t estimate_at_ms;     // When to estimate the size of the file, or UINT64_MAX.
@@ -84,24 +82,11 @@ static bool write_batch(struct backup *b, json_t *queue, json_t *answer, bool is
     return is_written;
 }
 
-// What needs a newer version of the file has come after the version was written.
-static json_t *start_again_for(struct backup *b, uint32_t version, const char *what)
-{
-    *b->version = version;
-    json_t *error = cli_error(
-        EXIT_TEMPFAIL, "the output is not a complete backup; run the command again: %s meanwhile", what);
-    json_object_set_new(error, "is_cut_lost", json_boolean(!b->file.is_piped));
-    return error;
-}
-
 // Returns an error answer, or NULL.
 static json_t *save_pause(struct backup *b, json_t *queue)
 {
     if (b->paused_until_ms == 0) {
         return NULL;
-    }
-    if (*b->version < BACKUP_LARGE_VERSION) {
-        return start_again_for(b, BACKUP_LARGE_VERSION, "a queue was paused");
     }
     json_t *pause = backup_name(queue, NULL);
     json_object_set_new(pause, "paused_until", json_integer(b->paused_until_ms));
@@ -132,7 +117,7 @@ static json_t *copy_queue(struct backup *b, json_t *queue, bool is_in_cut)
         const bool is_written =
             json_attachment(answer).len == 0 || write_batch(b, queue, answer, b->file.at.position == start);
         cursor = is_written ? json_incref(json_object_get(answer, "cursor")) : NULL;
-        // Version 0.2.0 does not report damage, and only a paused queue has the time.
+        // A stream's answers have neither field, and only a paused queue has the time.
         b->damaged += cursor ? 0 : count_or(answer, "damaged", 0);
         b->paused_until_ms = cursor ? 0 : number_or(answer, "paused_until", 0);
         json_decref(answer);
@@ -165,7 +150,7 @@ static json_t *save_queue(struct backup *b, json_t *queue)
 {
     const struct backup_mark mark = b->file.at;
     const struct backup_totals totals = b->totals;
-    bool is_in_cut = b->cut.token != 0;
+    bool is_in_cut = true;
     struct retry retry = {0};
     for (int attempt = 1;; attempt++) {
         json_t *error = copy_queue(b, queue, is_in_cut);
@@ -194,15 +179,6 @@ static json_t *save_queue(struct backup *b, json_t *queue)
     }
 }
 
-// The file's version is written first, so this is asked in advance. An older node knows no such request.
-static bool probe(struct target *t, const char *verb, const char *field)
-{
-    json_t *answer = backup_ask(t, backup_request(t, verb, NULL));
-    const bool has = json_is_true(json_object_get(answer, field));
-    json_decref(answer);
-    return has;
-}
-
 // Returns an error answer, or NULL. A vhost that has been deleted meanwhile has nothing.
 static json_t *save_mqtt(struct backup *b, json_t *vhost)
 {
@@ -219,10 +195,6 @@ static json_t *save_mqtt(struct backup *b, json_t *vhost)
             error = backup_queue_error(failed, vhost, json_incref(answer));
         } else if (answer_is_ok(answer) && read.missing) {
             error = required_error(&read);
-        } else if (json_is_true(json_object_get(answer, "has_large")) && *b->version < BACKUP_LARGE_VERSION) {
-            error = start_again_for(b, BACKUP_LARGE_VERSION, "a retained message above 1 MiB was stored");
-        } else if (json_is_true(json_object_get(answer, "has_pins")) && *b->version < BACKUP_PINS_VERSION) {
-            error = start_again_for(b, BACKUP_PINS_VERSION, "a session kept a large retained message");
         } else if (batch.len > 0 && !backup_file_write(&b->file, BACKUP_MQTT, batch)) {
             error = backup_file_error(&b->file, failed);
         }
@@ -235,30 +207,20 @@ static json_t *save_mqtt(struct backup *b, json_t *vhost)
 
 static void warn_of_later_moments(const struct backup *b, struct buf *warning)
 {
-    static const char consequence[] = "a message that moved between queues meanwhile may be missing";
-    if (b->cut.is_on_all_nodes && json_array_size(b->outside_cut) == 0) {
+    if (json_array_size(b->outside_cut) == 0) {
         return;
     }
     if (warning->len > 0 && warning->ptr[warning->len - 1] != '\n') {
         buf_u8(warning, '\n');
     }
-    if (!b->cut.is_on_all_nodes) {
-        buf_printf(warning, "a node runs a version before 0.4.0, so %s", consequence);
-    } else {
-        buf_printf(warning, "these queues were saved as of a later moment, so %s:", consequence);
-        backup_list(warning, b->outside_cut);
-    }
+    buf_printf(warning, "these queues were saved as of a later moment, so a message that moved between "
+                        "queues meanwhile may be missing:");
+    backup_list(warning, b->outside_cut);
 }
 
-// `left_out` comes from a node of version 0.2.
-static json_t *answer_saved(const struct backup *b, json_int_t left_out)
+static json_t *answer_saved(const struct backup *b)
 {
     struct buf warning = {0};
-    if (left_out > 0) {
-        buf_printf(&warning,
-                   "%lld queues were left out: the server named them, or their names are not UTF-8\n",
-                   left_out);
-    }
     if (b->damaged > 0) {
         buf_printf(&warning, "messages that are damaged on disk were left out: %llu\n",
                    (unsigned long long)b->damaged);
@@ -269,13 +231,13 @@ static json_t *answer_saved(const struct backup *b, json_int_t left_out)
     }
     warn_of_later_moments(b, &warning);
     json_t *answer = backup_answer("Saved", &b->totals, b->file.at.position, buf_span(&warning));
-    const bool is_consistent = b->cut.is_on_all_nodes && json_array_size(b->outside_cut) == 0;
+    const bool is_consistent = json_array_size(b->outside_cut) == 0;
     json_object_set_new(json_object_get(answer, "object"), "is_consistent", json_boolean(is_consistent));
     buf_deinit(&warning);
     return answer;
 }
 
-static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
+static json_t *save(struct backup *b, json_t *definitions)
 {
     if (!write_json(b, BACKUP_DEFINITIONS, definitions)) {
         return backup_file_error(&b->file, failed);
@@ -290,7 +252,7 @@ static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
         }
     }
     json_t *vhosts = json_object_get(definitions, "vhosts");
-    for (size_t i = 0; b->has_mqtt && i < json_array_size(vhosts); i++) {
+    for (size_t i = 0; i < json_array_size(vhosts); i++) {
         json_t *error = save_mqtt(b, json_array_get(vhosts, i));
         if (error) {
             return error;
@@ -299,31 +261,14 @@ static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
     if (!backup_file_write(&b->file, BACKUP_END, span_str("")) || !backup_file_commit(&b->file)) {
         return backup_file_error(&b->file, failed);
     }
-    return answer_saved(b, left_out);
-}
-
-static bool has_previous_arguments(json_t *definitions)
-{
-    json_t *queues = json_object_get(definitions, "queues");
-    for (size_t i = 0; i < json_array_size(queues); i++) {
-        if (json_object_get(json_array_get(queues, i), ENTRY_PREVIOUS_ARGUMENTS)) {
-            return true;
-        }
-    }
-    return false;
+    return answer_saved(b);
 }
 
 // Returns the command's answer, or one for which backup_is_cut_lost holds.
-static json_t *attempt(struct target *t, bool is_last, uint32_t *version)
+static json_t *attempt(struct target *t, bool is_last)
 {
-    struct backup b = {.target = t, .is_last_cut = is_last, .version = version};
+    struct backup b = {.target = t, .is_last_cut = is_last};
     json_t *answer = backup_cut_begin(&b.cut, t);
-    struct required counts = {.object = answer};
-    const int64_t left_out = required_number(&counts, "left_out");
-    if (answer_is_ok(answer) && counts.missing) {
-        json_decref(answer);
-        answer = required_error(&counts);
-    }
     if (!answer_is_ok(answer)) {
         backup_cut_end(&b.cut, t);
         return answer;
@@ -331,17 +276,8 @@ static json_t *attempt(struct target *t, bool is_last, uint32_t *version)
     b.totals.missing = json_array();
     b.outside_cut = json_array();
     b.estimate_at_ms = t->command->is_quiet ? UINT64_MAX : client_now_ms() + ESTIMATE_AFTER_MS;
-    b.has_mqtt = json_object_get(answer, "format") != NULL;
-    if (has_previous_arguments(json_object_get(answer, "object"))) {
-        *version = BACKUP_UPDATES_VERSION;
-    } else if (probe(t, "backup_mqtt_probe", "has_pins")) {
-        *version = BACKUP_PINS_VERSION;
-    } else if (*version < BACKUP_LARGE_VERSION &&
-               (probe(t, "backup_mqtt_probe", "has_large") || probe(t, "backup_pause_probe", "has_paused"))) {
-        *version = BACKUP_LARGE_VERSION;
-    }
-    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), *version)
-                         ? save(&b, json_object_get(answer, "object"), left_out)
+    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), BACKUP_VERSION)
+                         ? save(&b, json_object_get(answer, "object"))
                          : backup_file_error(&b.file, failed);
     backup_file_close(&b.file);
     backup_cut_end(&b.cut, t);
@@ -361,10 +297,9 @@ json_t *backup_run(struct target *t)
     if (is_piped && isatty(STDOUT_FILENO)) {
         return cli_error(EXIT_USAGE, "a backup is not written to a terminal; redirect standard output");
     }
-    uint32_t version = BACKUP_VERSION;
     struct retry retry = {0};
     for (int cuts = 1;; cuts++) {
-        json_t *result = attempt(t, cuts >= CUTS_MAX, &version);
+        json_t *result = attempt(t, cuts >= CUTS_MAX);
         if (!backup_is_cut_lost(result)) {
             return result;
         }

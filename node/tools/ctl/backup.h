@@ -49,9 +49,8 @@ json_t *restore_index(json_t *entries);  // Gives such an object with the entrie
 // ---- backup_cut.c: one moment for all queues (docs/reference/backup.md) ----
 
 struct backup_cut {
-    json_int_t token;      // 0 if the asked node is too old for a cut.
-    bool is_on_all_nodes;  // No running node is too old.
-    json_t *positions;     // By restore_key: the answer with each stream's stored offsets.
+    json_int_t token;   // 0 until the nodes have made the cut.
+    json_t *positions;  // By restore_key: the answer with each stream's stored offsets.
 };
 // Makes the cut, and gives the answer with the chosen definitions, or an error. The cut must be ended in
 // either case.

@@ -69,7 +69,7 @@ json_t *backup_cut_begin(struct backup_cut *c, struct target *t)
 {
     *c = (struct backup_cut){.positions = json_object()};
     json_t *answer = ask_definitions(t);
-    if (!answer_is_ok(answer) || !json_is_true(json_object_get(answer, "has_cuts"))) {
+    if (!answer_is_ok(answer)) {
         return answer;
     }
     read_positions(c, t, json_object_get(json_object_get(answer, "object"), "queues"));
@@ -80,7 +80,6 @@ json_t *backup_cut_begin(struct backup_cut *c, struct target *t)
     }
     struct required cut = {.object = answer};
     c->token = required_number(&cut, "cut");
-    c->is_on_all_nodes = !json_is_true(json_object_get(answer, "has_older_node"));
     json_decref(answer);
     return cut.missing ? required_error(&cut) : ask_definitions(t);
 }

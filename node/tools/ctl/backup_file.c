@@ -15,7 +15,7 @@ struct header_disk {
     char magic[8];
     uint32_t version;
 };
-static const struct header_disk newest = {{'W', 'A', 'R', 'R', 'E', 'N', 'B', 'K'}, BACKUP_NEWEST_VERSION};
+static const struct header_disk newest = {{'W', 'A', 'R', 'R', 'E', 'N', 'B', 'K'}, BACKUP_VERSION};
 
 struct record_head_disk {
     uint32_t kind, len;
@@ -254,7 +254,7 @@ bool backup_file_open(struct backup_file *f, const char *path, bool is_read_agai
         buf_printf(&f->error, "%s is not a backup of Warren", f->path);
     } else if (found.version < 1 || found.version > newest.version) {
         buf_printf(&f->error, "%s has format version %u, and this program reads versions 1 to %d", f->path,
-                   found.version, BACKUP_NEWEST_VERSION);
+                   found.version, BACKUP_VERSION);
     }
     f->at.crc = crc32c(0, &found, sizeof(found));
     return f->error.len == 0;

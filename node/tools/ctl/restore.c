@@ -234,7 +234,7 @@ static json_t *expiring_vhosts(const struct restore_plan *p)
     return names;
 }
 
-// A failure is ignored: an older node lacks the verb, and one that is unwell fails the next request too.
+// A failure is ignored, because a node that is unwell fails the next request too.
 static void delay_expiry(struct restore *r, int delay_ms)
 {
     if (json_array_size(r->expiring) > 0) {
@@ -344,8 +344,8 @@ static json_t *delete_replaced(struct restore *r, const char *kind, json_t *repl
     return error;
 }
 
-// A stream of an earlier release began at 0 whatever its arguments said. Declaring it with them now would
-// renumber its messages.
+// Frozen, for backups from before 0.6.0: their streams began at 0 whatever their arguments said. Declaring
+// such a stream with them now would renumber its messages.
 static void remove_ignored_offsets(struct restore *r)
 {
     size_t count;

@@ -70,7 +70,7 @@ void backup_writer_add_message(void *ctx, const struct stored_message *m, int64_
 {
     struct backup_writer *w = ctx;
     const struct queue_scanned scanned = {.state = QUEUE_IS_READY, .ttl_ms = ttl_ms, .message = *m};
-    backup_message_put(&w->batch, &scanned, BACKUP_VERSION);
+    backup_message_put(&w->batch, &scanned);
     note_added(w, BACKUP_MESSAGES);
 }
 

@@ -38,7 +38,6 @@ void mqtt_retained_on_reset(struct mqtt_service *s);
 void mqtt_retained_on_loaded(struct mqtt_service *s);
 struct mqtt_retained_usage mqtt_retained_usage(const struct mqtt_service *s, struct span vhost);
 bool mqtt_retained_exists(const struct mqtt_service *s, struct span vhost, struct span topic);
-bool mqtt_retained_has_large(const struct mqtt_service *s);  // Whether any message is stored in parts.
 
 // ---- retained_expiry.c ----
 
@@ -111,7 +110,6 @@ void mqtt_page_free(struct mqtt_page *page);  // Also takes NULL, and one that i
 bool mqtt_owed_pins(const struct mqtt_owed *owed, struct mqtt_retained_head *head);
 // Adds the pins of a stored outbox, or takes them away if `sign` is -1.
 void mqtt_pins_count(struct mqtt_service *s, struct mqtt_vhost_records *v, struct span outbox, int sign);
-bool mqtt_has_pins(const struct mqtt_service *s);  // In any vhost.
 // Finds the pin with the lowest key above `after`. It fills in what mqtt_page_read_pinned needs.
 bool mqtt_pins_next(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *after,
                     struct mqtt_retained_head *out);

@@ -100,14 +100,6 @@ bool mqtt_retained_exists(const struct mqtt_service *s, struct span vhost, struc
     return exists;
 }
 
-bool mqtt_retained_has_large(const struct mqtt_service *s)
-{
-    struct retained_index *index = retained_lock(s);
-    const bool has_large = index->large_count > 0;
-    retained_unlock(index);
-    return has_large;
-}
-
 struct mqtt_retained_usage retained_usage_of(const struct retained_index *index, struct span vhost)
 {
     const struct retained_vhost *v = map_get_bytes(&index->vhosts, vhost);
@@ -149,7 +141,6 @@ static void count_entry(struct retained_index *index, const struct retained_entr
     index->usage.bytes += factor * e->record_bytes;
     index->usage.memory += factor * sizeof(*e);
     index->cached_bytes += e->form == RETAINED_CACHED ? factor * e->record_bytes : 0;
-    index->large_count += e->form == RETAINED_IN_PARTS ? factor : 0;
     index->have_parts_changed |= e->record_bytes > MQTT_OWED_BYTES_MAX;
 }
 

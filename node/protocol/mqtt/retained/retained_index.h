@@ -58,7 +58,6 @@ struct retained_index {
         loaded_generation;  // and when it has done so. Entries from before are gone, and are freed later.
     struct mqtt_retained_usage usage, reserved;
     uint64_t cached_bytes;
-    uint64_t large_count;    // Of the messages that have parts.
     uint64_t guard_version;  // Of the record of retained_limits.c, or 0.
     bool have_parts_changed;
 };

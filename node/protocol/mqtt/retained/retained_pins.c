@@ -93,17 +93,6 @@ bool retained_is_pinned(const struct mqtt_service *s, struct span vhost, const s
     return retained_pinned_bytes(s, vhost, mqtt_key_span(key)) > 0;
 }
 
-bool mqtt_has_pins(const struct mqtt_service *s)
-{
-    uint32_t pos = 0;
-    for (const struct mqtt_vhost_records *v; (v = map_next(&s->store.vhosts, &pos, NULL, NULL)) != NULL;) {
-        if (map_count(&v->pins) > 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 bool mqtt_pins_next(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *after,
                     struct mqtt_retained_head *out)
 {

@@ -91,19 +91,15 @@ static void answer_page(void *ctx)
 {
     struct saving_retained *s = ctx;
     uint64_t count = 0;
-    bool has_large = false;
     struct reader r = reader_of(buf_span(&s->page->items));
     for (struct mqtt_page_item item; mqtt_page_next(&r, &item); count++) {
         buf_str32(&s->batch, item.record);
-        has_large |= item.record.len > META_PAYLOAD_MAX;
     }
     json_t *cursor = s->page->has_more
                          ? json_sprintf("t%.*s", (int)s->page->after.len,
                                         s->page->after.len > 0 ? (char *)s->page->after.ptr : "")
                          : json_sprintf("%d:0:0", MQTT_SESSIONS);
-    json_t *answer = backup_batch_answer(count > 0 ? buf_span(&s->batch) : span_str(""), count, cursor);
-    json_object_set_new(answer, "has_large", json_boolean(has_large));
-    end_page(s, answer);
+    end_page(s, backup_batch_answer(count > 0 ? buf_span(&s->batch) : span_str(""), count, cursor));
 }
 
 static void backup_retained(struct mgmt_request *r, struct span after)
@@ -141,9 +137,7 @@ static void answer_pinned(void *ctx)
         s->batch.len = 0;
     }
     json_t *cursor = json_sprintf("p%.*s", (int)key.len, (const char *)key.ptr);
-    json_t *answer = backup_batch_answer(buf_span(&s->batch), 0, cursor);
-    json_object_set_new(answer, "has_pins", json_boolean(s->batch.len > 0));
-    end_page(s, answer);
+    end_page(s, backup_batch_answer(buf_span(&s->batch), 0, cursor));
 }
 
 static void backup_pinned(struct mgmt_request *r, struct span last_key)
@@ -190,13 +184,6 @@ static void backup_mqtt(struct mgmt_request *r)
     mqtt_batch_put_head(&s->batch, &head);
     mqtt_store_open(service, head.vhost, head.kind, &s->records);
     slice_start("saving MQTT records", save_record, answer_saved, s);
-}
-
-static void backup_mqtt_probe(struct mgmt_request *r)
-{
-    const struct mqtt_service *service = request_protocol(r, "mqtt");
-    mgmt_answer(r, json_pack("{s:i, s:b, s:b}", "exit", EXIT_OK, "has_large",
-                             mqtt_retained_has_large(service), "has_pins", mqtt_has_pins(service)));
 }
 
 // ---- restore_mqtt ----
@@ -316,7 +303,6 @@ static void restore_mqtt(struct mgmt_request *r)
 
 static const struct mgmt_op ops[] = {
     {.name = "backup_mqtt", .run = backup_mqtt, .usage = "[CURSOR]", .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
-    {.name = "backup_mqtt_probe", .run = backup_mqtt_probe, .flags = MGMT_INTERNAL},
     {.name = "restore_mqtt",
      .run = restore_mqtt,
      .usage = "[--overwrite]",
