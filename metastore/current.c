@@ -6,7 +6,6 @@
 // and the others compare.
 #include "metastore/metastore_internal.h"
 #include "metastore/visible.h"
-#include "node/base/feature.h"
 #include "node/base/minmax.h"
 
 // ---- what worker 0 publishes ----
@@ -53,7 +52,7 @@ uint64_t current_seen_by_all(const struct metastore *m)
 void current_feed_begins(struct worker *w, const struct feed *f)
 {
     w->is_whole &= !f->is_load;
-    w->knows_leases |= w->m->uses_leases && feature_is_enabled(FEATURE_STANDING_LEASES, f->level);
+    w->knows_leases |= w->m->uses_leases && !f->is_below_floor;
     if (f->changes.len > 0 || f->level > w->level) {
         w->changed = (struct change_mark){.index = f->index, .at = metastore_now(w->m)};
     }
@@ -97,7 +96,7 @@ static bool is_current(void *ctx)
     if (atomic_load(&m->shared_is_alone)) {
         return w->is_whole && w->seen >= atomic_load(&m->shared_answered);
     }
-    return w->knows_leases ? metastore_holds_lease(m, w->number) : legacy_lease_proves_current(m, w->number);
+    return metastore_holds_lease(m, w->number);
 }
 
 bool metastore_is_proven_current(struct metastore *m, uint32_t worker)
@@ -136,7 +135,6 @@ static void start_barrier(void *ctx, uint32_t timeout_ms)
     const struct worker *w = ctx;
     struct request *r = request_create(w->m, w->number, REQUEST_FENCE, timeout_ms, on_barrier, NULL);
     r->ctx = r;
-    r->wants_lease = true;
     r->proof = w->gate.is_strict ? PROOF_BY_MAJORITY : PROOF_BY_LEASE;
     request_hand_over(w->m, r);
 }

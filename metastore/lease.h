@@ -92,9 +92,3 @@ struct lease_leader {
 
 uint64_t lease_leader_turn(struct metastore *m, const struct consensus_status *status, uint64_t now);
 void lease_take_report(struct metastore *m, uint32_t node, const Cluster__LeaseReport *report);
-
-// ---- lease_legacy.c: below the level of standing leases ----
-
-bool legacy_lease_is_possible(const struct metastore *m);
-void legacy_lease_granted(struct metastore *m, uint64_t asked_at, uint64_t duration_ns);
-bool legacy_lease_proves_current(struct metastore *m, uint32_t worker);  // On that worker.

@@ -2,7 +2,6 @@
 // A node's side of the standing leases (lease.h): its reports, its own lease, and the answers that it holds
 // back.
 #include "metastore/metastore_internal.h"
-#include "node/base/feature.h"
 #include "node/base/minmax.h"
 
 // After an answer has waited, more are likely to. Other nodes learn what is visible only with each round.
@@ -110,8 +109,7 @@ static void report_news(struct metastore *m, const struct consensus_status *stat
     const bool has_news = seen != h->reported.seen || is_waiting != h->reported.is_waiting ||
                           memcmp(&absent, &h->reported.absent, sizeof(absent)) != 0;
     // The leader waits for a holder's workers anyway, so a holder's commit index is no news.
-    const uint64_t commit =
-        feature_is_enabled(FEATURE_METADATA_SURVEYS, m->workers[0].level) ? status->commit : 0;
+    const uint64_t commit = status->commit;
     const bool has_new_commit = commit > max_u64(h->reported.commit, seen) && !metastore_holds_lease(m, 0);
     if (!h->is_report_due && !has_new_leader && !has_news && !has_new_commit) {
         return;

@@ -10,7 +10,6 @@
 // who waits, and safety does not depend on it.
 #include "consensus/host/host_slow.h"
 #include "metastore/metastore_internal.h"
-#include "node/base/feature.h"
 #include "node/base/log_names.h"
 #include "node/base/minmax.h"
 #include "node/base/rare.h"
@@ -269,8 +268,7 @@ static uint64_t run_rounds(struct metastore *m, const struct consensus_status *s
 
 // ---- what is visible ----
 
-// The highest index that a majority knows to be committed. Below the level of surveys nobody relies on that,
-// so all counts that this node has seen without seeing that level.
+// The highest index that a majority knows to be committed.
 static uint64_t known_by_majority(struct metastore *m, uint64_t commit)
 {
     struct lease_leader *l = &m->leader;
@@ -278,8 +276,7 @@ static uint64_t known_by_majority(struct metastore *m, uint64_t commit)
     if (self) {
         self->commit = commit;
     }
-    const bool has_surveys = feature_is_enabled(FEATURE_METADATA_SURVEYS, m->workers[0].level);
-    uint64_t known = has_surveys ? 0 : atomic_load(&m->workers[0].shared_seen);
+    uint64_t known = 0;
     for (const struct lease_member *each = l->members; each < l->members + l->members_count; each++) {
         if (each->commit > known && is_majority(l, knows_commit, each->commit)) {
             known = each->commit;

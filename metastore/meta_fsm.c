@@ -169,12 +169,11 @@ void meta_fsm_read(struct meta_fsm *f, struct span paths, struct buf *payloads)
     }
 }
 
-static void tell_all(struct meta_job *j, bool is_reset)
+static void tell_all(struct meta_job *j)
 {
     struct meta_fsm *f = j->f;
     j->feed = feed_create();
     j->feed->is_load = true;
-    j->feed->is_reset = is_reset;
     tree_walk(&f->tree, &j->feed->changes);
     must(f->tree.rc, "walk");
     feed_ends(j->feed, &f->tree.meta);
@@ -192,7 +191,7 @@ static void take_over(struct meta_job *j, struct generation *incoming)
     j->generation = f->generation;
     f->generation = incoming;
     if (j->wants_load) {
-        tell_all(j, true);
+        tell_all(j);
     }
 }
 
@@ -306,7 +305,7 @@ static void job_run(struct job *job)
             publish(f->generation->kv);
             f->is_published = true;
         }
-        tell_all(j, false);
+        tell_all(j);
         break;
     case META_JOB_FRESH:
         if (f->config.dir) {
@@ -426,7 +425,7 @@ static void job_done(struct job *job)
 
 void meta_fsm_submit(struct meta_fsm *f, enum meta_job_kind kind)
 {
-    assert(kind == META_JOB_COMMIT || kind == META_JOB_FRESH);
+    assert(kind == META_JOB_COMMIT || kind == META_JOB_FRESH || (kind == META_JOB_LOAD && f->is_loaded));
     if (kind == META_JOB_FRESH) {
         f->handed = 0;
     }

@@ -15,9 +15,9 @@ struct feed {
     _Atomic uint32_t shared_refs;
     uint64_t index;    // Everything up to here has been told with it.
     uint64_t numbers;  // metastore_numbers, then.
-    uint32_t level;    // metastore_level, then.
-    bool is_load;    // The whole tree.
-    bool is_reset;   // Before that: forget what was told.
+    uint32_t level;    // The tree's level, then.
+    bool is_below_floor;  // See meta_subscriber.is_needed_below_floor.
+    bool is_load;    // The whole tree, which replaces what was told before.
     struct buf changes;
     struct buf origins;  // The commands of this process, in order: u64 index, u32 length, author.
 };
@@ -102,7 +102,7 @@ extern const struct fsm_ops meta_fsm_ops;  // ctx is the struct meta_fsm.
 MUST_USE enum rc meta_fsm_open(struct meta_fsm *f, const struct meta_fsm_config *config, bool *is_damaged,
                                bool *is_new);
 void meta_fsm_close(struct meta_fsm *f);                            // No job may be under way.
-void meta_fsm_submit(struct meta_fsm *f, enum meta_job_kind kind);  // COMMIT, FRESH.
+void meta_fsm_submit(struct meta_fsm *f, enum meta_job_kind kind);  // COMMIT, FRESH, or a second LOAD.
 // In each turn. The host takes no snapshot while entries are being applied, and those may wait for all readers (kv.h).
 void meta_fsm_drop_outdated(struct meta_fsm *f, uint64_t applied);
 // Meta thread. Fills in the payloads of a struct meta_reading.

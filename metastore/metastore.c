@@ -11,6 +11,10 @@
 // Subscribers are told a tree only if it is known to be no accident: a store that is new or was damaged is
 // proven by a fence first (law 3, CR-05). A change is told to all workers before any request is answered
 // whose index covers it.
+//
+// A tree below the floor is of an older release, or of a cluster that is being founded. Subscribers learn only
+// what it takes to find the other nodes and to raise the level. So no queue starts and nothing is served
+// before that, and the older release can still take the data back.
 #include "metastore/metastore_internal.h"
 #include "node/base/log_names.h"
 #include "node/base/minmax.h"
@@ -84,7 +88,8 @@ static bool tell_changes(struct worker *w, struct delivery *d, uint32_t *budget)
         find_origin(d, &change);
         current_note_change(w, &path);
         for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
-            if (s->change) {
+            const bool is_needed = !d->feed->is_below_floor || (s->is_needed_below_floor && s->is_needed_below_floor(&path));
+            if (s->change && is_needed) {
                 s->change(s->ctx, &change);
             }
         }
@@ -109,13 +114,17 @@ static void delivery_done(struct worker *w, struct delivery *d)
     const struct feed *f = d->feed;
     for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
         w->seen = f->index > w->seen ? f->index : w->seen;
+        if (f->is_below_floor) {
+            continue;
+        }
         if (f->is_load && s->loaded) {
             s->loaded(s->ctx, f->index);
         } else if (!f->is_load && s->batch_end) {
             s->batch_end(s->ctx, f->index);
         }
     }
-    w->is_loaded |= f->is_load;
+    w->is_loaded |= f->is_load && !f->is_below_floor;
+    w->has_seen_below_floor |= f->is_below_floor;
     w->seen = f->index > w->seen ? f->index : w->seen;
     w->numbers = f->numbers > w->numbers ? f->numbers : w->numbers;
     w->level = f->level > w->level ? f->level : w->level;
@@ -132,6 +141,11 @@ static void delivery_done(struct worker *w, struct delivery *d)
     }
 }
 
+static bool needs_reset(const struct worker *w, const struct meta_subscriber *s, const struct feed *f)
+{
+    return f->is_load && (w->is_loaded || (w->has_seen_below_floor && s->is_needed_below_floor));
+}
+
 // Works the worker's deliveries off, in order; goes on at its next turn if there are many changes.
 static void deliver_more(void *arg)
 {
@@ -146,12 +160,13 @@ static void deliver_more(void *arg)
             current_feed_begins(w, d->feed);
         }
         for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
-            if (d->at == 0 && d->feed->is_reset && w->is_loaded && s->reset) {
+            if (d->at == 0 && s->reset && needs_reset(w, s, d->feed)) {
                 s->reset(s->ctx);
             }
         }
         const char *before = turn_doing("metadata changes");
-        const bool is_told = w->subscribers_count == 0 || (tell_changes(w, d, &budget) && !is_any_busy(w));
+        const bool is_told =
+            w->subscribers_count == 0 || (tell_changes(w, d, &budget) && (d->feed->is_below_floor || !is_any_busy(w)));
         turn_doing(before);
         if (!is_told) {
             m->config.post(m->config.post_ctx, worker, deliver_more, d);
@@ -206,6 +221,18 @@ static void commit_ends(struct metastore *m)
     m->is_committing = false;
 }
 
+// The changes that bring the tree to the floor are followed by the whole tree.
+static void compare_with_floor(struct metastore *m, struct feed *f)
+{
+    const uint32_t floor = m->config.level_floor;
+    m->has_floor |= f->is_load && f->level >= floor;
+    f->is_below_floor = !m->has_floor;
+    if (!m->has_floor && m->level < floor && f->level >= floor) {
+        meta_fsm_submit(&m->fsm, META_JOB_LOAD);
+    }
+    m->level = f->level;
+}
+
 static void on_job(void *ctx, struct meta_job *j)
 {
     struct metastore *m = ctx;
@@ -225,6 +252,7 @@ static void on_job(void *ctx, struct meta_job *j)
     }
     if (j->feed && (m->is_loaded || j->feed->is_load)) {
         requests_note_origins(m, &j->results, &j->feed->origins);
+        compare_with_floor(m, j->feed);
         broadcast(m, j->feed);
     }
     if (j->feed && j->feed->is_load) {
@@ -417,6 +445,7 @@ enum rc metastore_open(const struct metastore_config *config, struct metastore *
     m->bytes = m->fsm.bytes;
     m->workers = mem_zalloc(config->workers * sizeof(*m->workers));
     for (uint32_t i = 0; i < config->workers; i++) {
+        m->workers[i].level = config->level_floor;
         list_init(&m->workers[i].waiting);
         list_init(&m->workers[i].deliveries);
         current_init(m, i);
@@ -523,7 +552,8 @@ void metastore_status(const struct metastore *m, struct metastore_status *out)
         .bytes = m->bytes,
         .bytes_max = m->config.map_bytes,
         .requests = map_count(&m->requests),
-        .is_loaded = m->is_loaded,
+        .level = m->level,
+        .is_loaded = m->has_floor,
     };
 }
 

@@ -127,7 +127,8 @@ uint64_t metastore_seen(struct metastore *m,
 // On that worker. Numbers below this one were given (meta_allocate_ids) in what this worker has seen: what has one of them and is
 // not here is gone for good. 0 before `loaded`.
 uint64_t metastore_numbers(struct metastore *m, uint32_t worker);
-// On that worker. The cluster's level (enum cluster_level) in what this worker has seen. 0 before `loaded`.
+// On that worker. The cluster's level (enum cluster_level) in what this worker has seen, but at least
+// metastore_config.level_floor.
 uint32_t metastore_level(struct metastore *m, uint32_t worker);
 
 // ---- changes ----------------------------------------------------------------------------------------------
@@ -156,6 +157,9 @@ struct meta_subscriber {
     // Asked after the changes of a batch, and again in each turn while it says that it is still applying them.
     // Results and later changes wait meanwhile. May be NULL.
     bool (*is_busy)(void *ctx);
+    // Below metastore_config.level_floor, a subscriber is told only the changes that this function selects, and
+    // neither `loaded` nor `batch_end`. At the floor it gets a `reset` and everything. NULL selects nothing.
+    bool (*is_needed_below_floor)(const struct meta_path *p);
 };
 
 struct metastore_config {
@@ -163,6 +167,7 @@ struct metastore_config {
     uint64_t map_bytes;  // Of LMDB's pages in use, at most (16 GiB).
     uint32_t node_id;
     uint32_t workers;
+    uint32_t level_floor;  // The workers are not loaded before the tree has this level.
     struct exec *meta;  // Runs LMDB work; worker 0's port of the meta thread. NULL: run in the caller, and
                         // deliver in metastore_turn (simulator, tests: no threads).
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg),
@@ -211,6 +216,7 @@ void metastore_stop_waiting(void);
 struct metastore_status {
     uint64_t applied, nodes, bytes, bytes_max;  // `bytes`: used pages of LMDB.
     uint32_t requests;                          // Commands and fences not answered yet.
+    uint32_t level;                             // Of the tree, also below the floor. 0 until it has been read.
     bool is_loaded;
 };
 void metastore_status(const struct metastore *m, struct metastore_status *out);  // Worker 0 only.

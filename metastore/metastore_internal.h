@@ -64,7 +64,6 @@ struct request {
     uint32_t timeout_ms;
     meta_done_fn *done;
     void *ctx;
-    bool wants_lease;  // Of a fence.
     enum fence_proof proof;
     struct meta_result result;
     struct gate_wait at_gate;  // Of metastore_catch_up.
@@ -94,6 +93,7 @@ struct worker {
     struct meta_subscriber subscribers[META_SUBSCRIBERS_MAX];
     uint32_t subscribers_count;
     bool is_loaded;
+    bool has_seen_below_floor;
     uint64_t seen, numbers;
     uint32_t level;
     struct list waiting;     // Answered requests whose index is not seen yet.
@@ -103,7 +103,7 @@ struct worker {
     uint32_t number;
     _Atomic uint64_t shared_seen;  // `seen`, for the other workers. It is sequentially consistent.
     bool is_whole;                 // It is loaded, and not in the middle of a reset.
-    bool knows_leases;             // The cluster has standing leases.
+    bool knows_leases;             // It has begun to load, on a host that uses leases.
     struct change_mark changed;    // The last batch that has changed anything here.
     struct change_mark loaded;     // The last whole tree, which does not say what has been deleted.
     struct gate gate;
@@ -142,11 +142,8 @@ struct metastore {
     _Atomic uint64_t shared_commit;  // Highest commit index known; relaxed, it only delays.
     uint64_t session;
     bool uses_leases;  // A copy of the host's setting, since the last jobs can come back after the host's end.
-    // lease_legacy.c. Worker 0 writes the first two, and all three are sequentially consistent.
-    _Atomic uint64_t shared_legacy_until;  // Monotonic time.
-    _Atomic uint64_t shared_log_end;      // The last index in this node's log.
-    _Atomic bool shared_is_renewing;
-    // Worker 0 writes these too, and they are sequentially consistent.
+    // Worker 0 writes these, and they are sequentially consistent.
+    _Atomic uint64_t shared_log_end;  // The last index in this node's log.
     _Atomic bool shared_is_alone;     // This node is the only member, and has applied what it had before its start.
     _Atomic uint64_t shared_applied;  // It is raised before any worker is told of the change.
     _Atomic bool shared_sees_majority;
@@ -170,6 +167,8 @@ struct metastore {
     bool has_survey_won;  // The followers have answered the last fence before the leader.
     bool is_kicked;     // Leader or links changed: try everything again.
     bool is_loaded;     // Workers have been told a tree, or it is under way.
+    bool has_floor;     // They have been told a whole tree at config.level_floor or above, or that is under way.
+    uint32_t level;     // Of the last feed that they were sent.
     uint64_t proof_at;  // When to try to prove the store (UINT64_MAX: under way or done).
     uint64_t proof_log_at;
     uint64_t applied, clock_ms, nodes, bytes;  // As of the newest job done.

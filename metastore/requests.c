@@ -194,7 +194,6 @@ struct barrier {
     uint64_t counter;  // Of a request here, or
     uint32_t node;     // 0: here. Else who asked,
     uint64_t session;  // and its request.
-    bool wants_lease;
 };
 
 void requests_send(struct metastore *m, uint32_t node, enum frame_type type, const ProtobufCMessage *envelope)
@@ -208,7 +207,7 @@ void requests_send(struct metastore *m, uint32_t node, enum frame_type type, con
 }
 
 static void reply(struct metastore *m, uint32_t node, uint64_t session, uint64_t request, enum rc rc,
-                  uint64_t index, bool is_fence, uint64_t lease_ns)
+                  uint64_t index, bool is_fence)
 {
     Cluster__MetaReply msg = CLUSTER__META_REPLY__INIT;
     msg.session = session;
@@ -216,12 +215,11 @@ static void reply(struct metastore *m, uint32_t node, uint64_t session, uint64_t
     msg.rc = rc;
     msg.index = index;
     msg.is_fence = is_fence;
-    msg.lease_ns = (uint32_t)lease_ns;
     requests_send(m, node, FRAME_META_REPLY, &msg.base);
 }
 
 // A fence passed (index), or did not (rc).
-static void fence_answered(struct metastore *m, uint64_t counter, enum rc rc, uint64_t index, uint64_t lease_ns)
+static void fence_answered(struct metastore *m, uint64_t counter, enum rc rc, uint64_t index)
 {
     struct request *r = map_get(&m->requests, counter);
     if (!r || r->kind == REQUEST_COMMAND || r->wait_index != 0) {
@@ -232,7 +230,6 @@ static void fence_answered(struct metastore *m, uint64_t counter, enum rc rc, ui
         request_tried(r, rc, metastore_now(m));
         return;
     }
-    legacy_lease_granted(m, r->deadline - (uint64_t)r->timeout_ms * MS, lease_ns);
     if (index <= m->applied) {
         request_end(r, RC_OK, 0, index);
     } else {
@@ -245,18 +242,14 @@ static void barrier_done(void *ctx, enum rc rc)
     struct barrier *b = ctx;
     struct metastore *m = b->m;
     struct consensus_status st = {0};
-    uint64_t lease_ns = 0;
     if (rc == RC_OK) {
         group_status(m->group, &st);
     }
-    if (rc == RC_OK && b->wants_lease) {
-        lease_ns = group_grant_lease(m->group, b->node != 0 ? b->node : m->config.node_id);
-    }
     if (rc != RC_SHUTDOWN) {
         if (b->node == 0) {
-            fence_answered(m, b->counter, rc, st.commit, lease_ns);
+            fence_answered(m, b->counter, rc, st.commit);
         } else {
-            reply(m, b->node, b->session, b->counter, rc, st.commit, true, lease_ns);
+            reply(m, b->node, b->session, b->counter, rc, st.commit, true);
         }
     }
     free(b);
@@ -264,12 +257,11 @@ static void barrier_done(void *ctx, enum rc rc)
 }
 
 static void barrier_start(struct metastore *m, uint64_t counter, uint32_t node, uint64_t session,
-                          uint64_t timeout_ns, bool wants_lease)
+                          uint64_t timeout_ns)
 {
     struct barrier *b = mem_alloc(sizeof(*b));
     *b = (struct barrier){.m = m, .counter = counter, .node = node, .session = session};
-    b->wants_lease = wants_lease && legacy_lease_is_possible(m);
-    (b->wants_lease ? group_lease_barrier : group_commit_barrier)(m->group, timeout_ns, barrier_done, b);
+    group_commit_barrier(m->group, timeout_ns, barrier_done, b);
 }
 
 enum rc request_send(struct request *r, uint32_t node, uint64_t at)
@@ -281,7 +273,6 @@ enum rc request_send(struct request *r, uint32_t node, uint64_t at)
     msg.session = m->session;
     msg.request = r->counter;
     msg.timeout_ms = (uint32_t)((max_u64(r->deadline, at) - at) / MS) + 1;
-    msg.wants_lease = r->wants_lease && legacy_lease_is_possible(m);
     uint8_t bytes[64];
     const size_t size = cluster__meta_request__get_packed_size(&msg);
     assert(size <= sizeof(bytes));
@@ -332,7 +323,7 @@ static void request_try(struct metastore *m, struct request *r, uint64_t at)
         if (r->kind == REQUEST_COMMAND) {
             rc = propose(m, buf_span(&r->bytes));
         } else {
-            barrier_start(m, r->counter, 0, 0, r->deadline - at, r->wants_lease);
+            barrier_start(m, r->counter, 0, 0, r->deadline - at);
             rc = RC_OK;
         }
     } else if (st.leader_node != 0 && st.leader_node != m->config.node_id) {
@@ -447,7 +438,7 @@ static void on_request(struct metastore *m, uint32_t node, const struct frame *f
         survey_answer(m, node, msg);
     } else if (msg->kind == CLUSTER__META_REQUEST__KIND__FENCE) {
         const uint32_t timeout = msg->timeout_ms < TIMEOUT_MAX_MS ? msg->timeout_ms : TIMEOUT_MAX_MS;
-        barrier_start(m, msg->request, node, msg->session, (uint64_t)timeout * MS, msg->wants_lease);
+        barrier_start(m, msg->request, node, msg->session, (uint64_t)timeout * MS);
     } else {
         // It comes from another process: everything is checked again before it can get into the log (law 5).
         enum rc rc = command_validate(f->raw);
@@ -455,7 +446,7 @@ static void on_request(struct metastore *m, uint32_t node, const struct frame *f
             rc = propose(m, f->raw);
         }
         if (rc != RC_OK || f->raw.len >= ACKNOWLEDGED_BYTES) {
-            reply(m, node, msg->session, msg->request, rc, 0, false, 0);
+            reply(m, node, msg->session, msg->request, rc, 0, false);
         }
     }
     cluster__meta_request__free_unpacked(msg, NULL);
@@ -476,7 +467,7 @@ static void on_reply(struct metastore *m, uint32_t node, const struct frame *f)
         survey_take_answer(r, node, msg->survey);
         end_if_surveyed(r);
     } else if (r && msg->is_fence) {
-        fence_answered(m, msg->request, rc, msg->index, msg->lease_ns);
+        fence_answered(m, msg->request, rc, msg->index);
     } else if (r && r->kind == REQUEST_COMMAND) {
         const bool is_awaited = r->step > COMMAND_IN_LINE && node == m->forwarding.node;
         if (is_final(rc)) {
@@ -520,7 +511,6 @@ void request_start(void *arg)
         return;
     }
     if (r->kind == REQUEST_FENCE && m->fence && m->fence->timeout_ms == r->timeout_ms && m->fence->proof == r->proof) {
-        m->fence->wants_lease = m->fence->wants_lease || r->wants_lease;
         list_add_tail(&m->fence->joined, &r->link);
         return;
     }

@@ -17,7 +17,6 @@
 //
 // Thread: worker 0.
 #include "metastore/metastore_internal.h"
-#include "node/base/feature.h"
 #include "node/base/minmax.h"
 
 // Asking at once would send questions over a narrow link as fast as a nearer leader answers.
@@ -106,7 +105,7 @@ static void ask(struct request *r, const struct consensus_status *status)
 void survey_plan(struct request *r, uint64_t now)
 {
     struct metastore *m = r->m;
-    if (r->proof != PROOF_BY_LEADER && feature_is_enabled(FEATURE_METADATA_SURVEYS, m->workers[0].level)) {
+    if (r->proof != PROOF_BY_LEADER && m->workers[0].knows_leases) {
         r->survey.ask_at = now + (m->has_survey_won ? 0 : PATIENCE_NS);
         survey_turn(r, now);
     }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Handshake (handshake.h). Anything out of order, of a wrong type or undecodable fails it for good; the caller closes.
 #include "consensus/peer/handshake.h"
-#include "consensus/host/net.h"
 #include "node/base/minmax.h"
+#include "node/base/version.h"
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
@@ -83,11 +83,45 @@ static void proof_put(const struct handshake *h, const char *role, enum peer_ref
     struct buf envelope;
     buf_init(&envelope);
     peer_proof_encode(&envelope, &p);
-    const bool takes_more = h->peer.feature_level >= NET_LEVEL_PADDED_PROOFS;
-    const size_t padding = min_size(h->padding, takes_more ? PEER_PADDING_MAX : PEER_GREETING_MAX / 2);
+    const size_t padding = min_size(h->padding, PEER_PADDING_MAX);
     frame_encode_head(to, FRAME_PROOF, 0, buf_span(&envelope), padding);
     memset(buf_extend(to, padding), 0, padding);
     buf_deinit(&envelope);
+}
+
+// Whether the peer runs the previous release at a lower level than that release's own.
+//
+// A member also has the first level from its joining until it has caught up. It will then have the level of a node
+// that is at the floor, so such a node accepts it. A tool does too, because it must be able to watch a join.
+static bool is_below_floor(const struct peer_hello *own, const struct peer_hello *peer)
+{
+    if (peer->protocol_max != CLUSTER_LEVEL_FLOOR || peer->protocol_min == CLUSTER_LEVEL_FLOOR) {
+        return false;
+    }
+    const bool brings_no_data = peer->is_blank || peer->joins[0] != '\0';
+    const bool accepts_joiners = own->protocol_min >= CLUSTER_LEVEL_FLOOR || strcmp(own->name, PEER_TOOL_NAME) == 0;
+    return peer->protocol_min > CLUSTER_LEVEL_FIRST || (!brings_no_data && !accepts_joiners);
+}
+
+// Both sides log the text, so it names the older node.
+static bool is_too_old(const struct peer_hello *own, const struct peer_hello *peer, char *text_out)
+{
+    if (peer->protocol_max < CLUSTER_LEVEL_FLOOR) {
+        snprintf(text_out, PEER_TEXT_MAX + 1,
+                 "%s runs a release before " WARREN_PREVIOUS_VERSION ", which cannot work with " WARREN_VERSION
+                 ". Stop all nodes and start them with " WARREN_VERSION ", or first upgrade all to " WARREN_PREVIOUS_VERSION,
+                 peer->name);
+        return true;
+    }
+    if (is_below_floor(own, peer)) {
+        snprintf(text_out, PEER_TEXT_MAX + 1,
+                 "%s runs " WARREN_PREVIOUS_VERSION " at cluster level %u, which cannot work with " WARREN_VERSION
+                 ". Stop all nodes and start them with " WARREN_VERSION ", or run `warrenctl enable_feature_flag "
+                 "warren_level_%d` while all run " WARREN_PREVIOUS_VERSION,
+                 peer->name, peer->protocol_min, CLUSTER_LEVEL_FLOOR);
+        return true;
+    }
+    return false;
 }
 
 enum peer_refusal hello_judge(const struct peer_hello *own, const struct peer_hello *peer, char *text_out)
@@ -97,6 +131,9 @@ enum peer_refusal hello_judge(const struct peer_hello *own, const struct peer_he
     if (strcmp(own->name, peer->name) == 0) {
         snprintf(text_out, PEER_TEXT_MAX + 1, "both ends of the connection are node %s", own->name);
         return REFUSED_SELF;
+    }
+    if (is_too_old(own, peer, text_out)) {
+        return REFUSED_VERSION;
     }
     if (peer->protocol_min > own->protocol_max || own->protocol_min > peer->protocol_max) {
         snprintf(text_out, PEER_TEXT_MAX + 1, "%s speaks versions %u to %u of the protocol between nodes, %s %u to %u",
@@ -115,12 +152,6 @@ enum peer_refusal hello_judge(const struct peer_hello *own, const struct peer_he
 bool hello_is_joiner(const struct peer_hello *own, const struct peer_hello *peer)
 {
     return strcmp(peer->joins, own->name) == 0;
-}
-
-static void protocol_agree(struct handshake *h)
-{
-    h->protocol = h->own.protocol_max < h->peer.protocol_max ? h->own.protocol_max : h->peer.protocol_max;
-    assert(h->protocol >= h->own.protocol_min);
 }
 
 void handshake_dial(struct handshake *h, struct span secret, const struct peer_hello *own, const char *expected,
@@ -147,6 +178,10 @@ static enum rc on_hello(struct handshake *h, const struct frame *f, struct buf *
         return fail(h, RC_MALFORMED);
     }
     h->own.lane = h->peer.lane;
+    if (h->peer.protocol_max < CLUSTER_LEVEL_FLOOR) {
+        // Without a common version it would hang up, and never hear the refusal that names the way forward.
+        h->own.protocol_min = PEER_PROTOCOL_MIN;
+    }
     buf_str32(&h->transcript, f->envelope);
     struct buf envelope;
     buf_init(&envelope);
@@ -201,7 +236,6 @@ static enum rc on_dialler_proof(struct handshake *h, const struct frame *f, stru
         proof_put(h, "warren accept", why, text, to);
         return refuse(h, why, text);
     }
-    protocol_agree(h);
     h->state = HANDSHAKE_JUDGE;
     return RC_OK;
 }
@@ -225,7 +259,6 @@ static enum rc on_acceptor_proof(struct handshake *h, const struct frame *f)
     if (why != REFUSED_NONE) {
         return refuse(h, why, text);
     }
-    protocol_agree(h);
     h->state = HANDSHAKE_DONE;
     return RC_OK;
 }

@@ -32,7 +32,6 @@ struct handshake {
     struct peer_hello peer;     // Valid from CHALLENGED / PROVEN on; to be believed from JUDGE / DONE on, or if
     bool is_peer_proven;        // this is set (a refusal by an acceptor that knows the secret).
     size_t padding;             // A dialler's owner may set it: so many zeros follow the proof in its frame.
-    uint32_t protocol;          // Version agreed on.
     struct buf transcript;      // Hello and challenge envelopes with their lengths.
     enum peer_refusal refusal;  // Why it failed, by either side; REFUSED_NONE if by malformed bytes.
     bool is_refused_by_peer;
@@ -60,5 +59,6 @@ void handshake_bridge_key(const struct handshake *h, uint8_t *out);
 // The peer is about to give its cluster up for that of `own`: the acceptor's own node has a say in it.
 bool hello_is_joiner(const struct peer_hello *own, const struct peer_hello *peer);
 // What a node has against `peer`, without knowing more than both hellos: its own name, another cluster, no version in
-// common. REFUSED_NONE if nothing; else *text_out (PEER_TEXT_MAX + 1 bytes) says it.
+// common, or anything older than the previous release at its own level.
+// REFUSED_NONE if nothing; else *text_out (PEER_TEXT_MAX + 1 bytes) says it.
 enum peer_refusal hello_judge(const struct peer_hello *own, const struct peer_hello *peer, char *text_out);

@@ -22,15 +22,6 @@ static bool is_printable(const char *s)
 void peer_hello_encode(struct buf *to, const struct peer_hello *h, bool is_challenge)
 {
     assert(h->name[0] != 0);
-    assert(h->fsms_len <= PEER_FSMS_MAX);
-    Warren__Peer__FsmVersion fsms[PEER_FSMS_MAX];
-    Warren__Peer__FsmVersion *fsm_ptrs[PEER_FSMS_MAX];
-    for (uint32_t i = 0; i < h->fsms_len; i++) {
-        warren__peer__fsm_version__init(&fsms[i]);
-        fsms[i].name = (char *)h->fsms[i].name;
-        fsms[i].version = h->fsms[i].version;
-        fsm_ptrs[i] = &fsms[i];
-    }
     hello_pb m;
     warren__peer__hello__init(&m);
     m.magic = PEER_MAGIC;
@@ -51,8 +42,6 @@ void peer_hello_encode(struct buf *to, const struct peer_hello *h, bool is_chall
     m.is_probe = h->is_probe;
     m.list_hash = h->list_hash;
     m.feature_level = h->feature_level;
-    m.n_fsm_versions = h->fsms_len;
-    m.fsm_versions = fsm_ptrs;
     m.address = (char *)h->address;
     m.joins = (char *)h->joins;
     m.nonce = pb_borrow(h->nonce, PEER_NONCE_BYTES);
@@ -91,16 +80,6 @@ static bool hello_take(const hello_pb *m, struct peer_hello *out)
     if (m->worker != 0 && (m->worker >= FRAME_WORKERS_MAX || !net_lane_is_per_worker((enum net_lane)m->lane))) {
         return false;
     }
-    if (m->n_fsm_versions > PEER_FSMS_MAX) {
-        return false;
-    }
-    for (size_t i = 0; i < m->n_fsm_versions; i++) {
-        out->fsms[i].version = m->fsm_versions[i]->version;
-        if (!pb_text(out->fsms[i].name, PEER_FSM_NAME_MAX, m->fsm_versions[i]->name)) {
-            return false;
-        }
-    }
-    out->fsms_len = (uint32_t)m->n_fsm_versions;
     return is_printable(m->node_name) && is_printable(m->address) && is_printable(m->joins) &&
            pb_text(out->name, PEER_NAME_MAX, m->node_name) &&
            pb_text(out->address, PEER_ADDRESS_MAX, m->address) && pb_text(out->joins, PEER_NAME_MAX, m->joins) &&

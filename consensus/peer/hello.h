@@ -12,15 +12,14 @@
 
 enum {
     PEER_MAGIC = 0x504e5257,  // "WRNP"
-    // Versions of the protocol between nodes that this build speaks: one for each level of a cluster.
+    // The protocol between nodes has a version for each cluster level. A node offers those from its data's level,
+    // which is the first until it has joined, up to its program's. hello_judge says which peers are accepted.
     PEER_PROTOCOL_MIN = CLUSTER_LEVEL_FIRST,
     PEER_PROTOCOL_MAX = CLUSTER_LEVEL_OWN,
     PEER_NAME_MAX = 255,     // Bytes of a node name.
     PEER_ADDRESS_MAX = 300,  // Bytes of "host:port".
     PEER_NONCE_BYTES = 32,
     PEER_MAC_BYTES = 32,
-    PEER_FSMS_MAX = 16,       // State machines a hello names.
-    PEER_FSM_NAME_MAX = 31,
     PEER_REACHES_MAX = 64,    // Nodes that a beat lists.
     PEER_TEXT_MAX = 767,      // Bytes of a refusal's text.
     PEER_PADDING_MAX = 9216,  // Fills a packet of any Ethernet.
@@ -50,11 +49,6 @@ enum peer_refusal {
     REFUSED_TLS,          // The two nodes use TLS differently, or only one does. It is never sent either.
 };
 
-struct peer_fsm_version {
-    char name[PEER_FSM_NAME_MAX + 1];
-    uint32_t version;
-};
-
 struct peer_hello {
     uint32_t protocol_min, protocol_max;
     uint8_t cluster_id[CLUSTER_ID_BYTES];  // Zeros while blank.
@@ -73,8 +67,6 @@ struct peer_hello {
     char name[PEER_NAME_MAX + 1];
     char address[PEER_ADDRESS_MAX + 1];
     char joins[PEER_NAME_MAX + 1];  // A member about to give its cluster up: the node whose one it joins. Else empty.
-    uint32_t fsms_len;
-    struct peer_fsm_version fsms[PEER_FSMS_MAX];
     uint8_t nonce[PEER_NONCE_BYTES];  // Zeros in an update.
 };
 
@@ -89,14 +81,14 @@ struct peer_beat {
     uint64_t incarnation, number, echo;
     uint64_t echo_held_us;     // How long ago the sender got the heartbeat that it echoes.
     uint64_t round_trip_ns;    // Set by the receiver; 0 if it is not known.
-    struct slow_report slowness;  // Zeros from 0.5.0 and earlier.
+    struct slow_report slowness;
     uint64_t progress_count;   // Rises after the sender has written data; 0 if it has none yet.
     uint64_t wal_age_ms;       // Age of the oldest write not yet synced.
     uint64_t stream_age_ms;    // How long the disk has held up the sender's streams.
     uint64_t meta_commit;      // Metadata group's commit index.
     uint64_t alarms;           // The sender's own resource alarms, bits (node/alarm).
     int64_t leads_moved;       // Queues it leads, less those whose records name it first; fits 32 bits.
-    int64_t wall_ms;           // The sender's wall clock. It is 0 from 0.4.0 and earlier.
+    int64_t wall_ms;           // The sender's wall clock.
     int64_t time_ms;           // The cluster's time on the sender, or 0 if it does not know that yet.
     bool is_time_agreed;       // That time goes back to a majority of the clocks.
     bool is_recent;            // Set by the receiver: the heartbeat has spent less than a second on its way.

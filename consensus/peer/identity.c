@@ -14,7 +14,6 @@
 
 enum {
     IDENTITY_MAGIC = 0x44494e57,  // "WNID"
-    IDENTITY_FILE_MAX = 4096,  // Far above what a file of this version can be.
     FLAG_MARKED_FOLDERS = 1,
     COPY_STARTS_MAX = 1000000,  // The copy is renewed long before so many starts have followed it.
     IDENTITY_FIXED_BYTES = 8 + STORE_ID_BYTES + CLUSTER_ID_BYTES + 4 + 8 + 8,

@@ -10,7 +10,10 @@
 #include "consensus/wal/disk.h"
 #include "node/base/level.h"
 
-enum { IDENTITY_NAME_MAX = 255 };
+enum {
+    IDENTITY_NAME_MAX = 255,
+    IDENTITY_FILE_MAX = 4096,  // Far above what a file of this version can be.
+};
 #define IDENTITY_COPY_PATH "meta/identity"  // Every release empties that folder when a node gives up its data.
 
 struct identity {

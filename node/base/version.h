@@ -4,6 +4,8 @@
 #include "node/base/feature.h"
 
 #define WARREN_VERSION "0.9.0"
+// The only other release that can be a peer. Its level is CLUSTER_LEVEL_FLOOR.
+#define WARREN_PREVIOUS_VERSION "0.8.0"
 // The RabbitMQ release whose behaviour this program follows.
 #define RABBITMQ_VERSION "4.4.0"
 

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a new cluster starts with, written in one command by its first node.
-#include "node/base/feature.h"
+#include "node/base/level.h"
 #include "node/broker/rules_internal.h"
 
 enum { BOOTSTRAP_TIMEOUT_MS = 10000 };
 
 static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c)
 {
-    const uint32_t level = f->raises_level ? CLUSTER_LEVEL_OWN : 0;
+    const uint32_t level = f->raises_level ? CLUSTER_LEVEL_OWN : CLUSTER_LEVEL_FLOOR;
     vhost_record_put(b, c, f->vhost, "Default virtual host", level);
     user_record_put(c, 0,
                     &(struct broker_user_info){.name = f->user,
@@ -17,11 +17,6 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
     permission_record_put(c, &(struct broker_permission){.user = f->user,
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
-    if (!f->raises_level && defaults_have_mirroring(b, span_str(f->vhost))) {
-        meta_raise_level(c, feature_level(FEATURE_MIRRORING_POLICIES));
-    } else if (!f->raises_level && defaults_find_quota(b, span_str(f->vhost))) {
-        meta_raise_level(c, feature_level(FEATURE_QUOTAS));
-    }
     defaults_put(b, c, f->vhost, f->user, level);
 }
 

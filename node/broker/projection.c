@@ -4,6 +4,7 @@
 // A change names a path; its shape says what it is about. Structs are made on the first put and freed on the deletion.
 // This file passes each change on to the file of its subject.
 #include "node/broker/policies/compatibility_parts.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/broker/record.h"
 #include "node/broker/standby_records.h"
 #include "node/base/mem.h"
@@ -218,6 +219,12 @@ static void on_reset(void *ctx)
     b->version++;
 }
 
+// What node/cluster needs to reach the other nodes and to raise the level.
+static bool is_needed_below_floor(const struct meta_path *p)
+{
+    return is_named(p, 2, 0, "nodes") || (is_named(p, 2, 0, "runtime_params") && is_named(p, 2, 1, LEVEL_HOLD_PARAMETER));
+}
+
 const struct meta_subscriber *broker_subscriber(struct broker *b)
 {
     return &b->subscriber;
@@ -249,6 +256,7 @@ struct broker *broker_create(const struct broker_config *config)
     matcher_init(&b->matcher);
     list_init(&b->policy_changes);
     b->subscriber.is_busy = is_busy;
+    b->subscriber.is_needed_below_floor = is_needed_below_floor;
     rng_seed(&b->rng, (uint64_t)config->node_id << 32 | config->worker);
     membership_init(b);
     compatibility_init(b);

@@ -182,6 +182,12 @@ uint64_t force_turn(struct cluster *n, uint64_t now_ns, bool is_up);
 
 // level.c (worker 0 of a member). Returns when it wants to run again.
 uint64_t level_turn(struct cluster *n, uint64_t now_ns);
+// The level of this node's metadata if that is from an older release and has not reached the floor. Otherwise 0.
+uint32_t level_of_older_data(const struct cluster *n);
+// Such data is of a lone node with a hold, so that only an operator raises its level.
+bool level_awaits_operator(const struct cluster *n);
+// Appends what a node with such data waits for, and what an operator can do about it.
+void level_explain_wait(const struct cluster *n, struct buf *text);
 bool level_has_older_peer(struct cluster *n);  // One that is connected, and may be about to join.
 
 // admission.c (worker 0): a JOIN frame arrived.

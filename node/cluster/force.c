@@ -144,8 +144,9 @@ struct look {
 static void look_at_peer(void *ctx, const struct peer_info *p)
 {
     struct look *l = ctx;
-    if (p->verdict == NODE_ALIVE && p->hello && !p->hello->is_blank &&
-        memcmp(p->hello->cluster_id, l->cluster_id, CLUSTER_ID_BYTES) == 0) {
+    const bool is_member = p->verdict == NODE_ALIVE && p->hello && !p->hello->is_blank &&
+                           memcmp(p->hello->cluster_id, l->cluster_id, CLUSTER_ID_BYTES) == 0;
+    if (is_member || p->refusal_kind == REFUSED_VERSION) {  // A member that runs an older release is there too.
         snprintf(l->found, sizeof(l->found), "%s", p->name);
     }
 }

@@ -1,15 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 // The cluster's level (base/level.h) is raised, and this node follows it.
 //
-// The leader of the metadata group proposes its program's level once every member is there and says in its hello that it
-// knows it, unless an operator holds the level (broker/level_hold.h). A new cluster gets it with its founding record.
-// Until then all work by the old rules, and any node may go back to the old program. A node that has seen the
-// command keeps older programs out: of the cluster by its hello, which offers no protocol below the level, and of its data
-// directory by the identity file, whose version the level is.
+// It rises in two steps, which the leader of the metadata group proposes:
+//
+//   To the floor, which is the previous release's level, as soon as there is a leader. Older programs are no peers
+//   (hello_judge), so a majority runs this one by then. A hold does not prevent this, except on a lone node, where the
+//   start of this program alone would end the way back. Until then the workers are not loaded (metastore.h).
+//
+//   To this program's level, once every member is there and says in its hello that it knows it, unless an operator
+//   holds the level (broker/policies/level_hold.h). A new cluster gets it with its founding record.
+//
+// Before a step, any node may go back to the program that it ran. A node that has seen the command keeps older programs
+// out: of the cluster by its hello, which offers no protocol below the level, and of its data directory by the identity
+// file, whose version the level is.
 #include "consensus/store/catch_up.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
+#include "node/base/version.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/cluster/cluster.h"
 
@@ -48,7 +55,8 @@ static bool may_raise(struct cluster *n)
 {
     struct consensus_status s;
     group_status(metastore_group(n->metastore), &s);
-    if (s.role != ROLE_LEADER || !s.is_ready || metastore_seen(n->metastore, 0) < s.config->index) {
+    if (s.role != ROLE_LEADER || !s.is_ready || !broker_is_loaded(n->broker) ||
+        metastore_seen(n->metastore, 0) < s.config->index) {
         return false;
     }
     struct census c = {.ready = 1};
@@ -63,12 +71,14 @@ static void on_raised(void *ctx, const struct meta_result *r)
     ((struct cluster *)ctx)->level.is_busy = false;
 }
 
-static void raise_level(struct cluster *n)
+static void raise_level(struct cluster *n, enum cluster_level level)
 {
     struct meta_command c;
     meta_command_init(&c);
-    broker_level_hold_require(n->broker, &c);
-    meta_raise_level(&c, CLUSTER_LEVEL_OWN);
+    if (level > CLUSTER_LEVEL_FLOOR) {
+        broker_level_hold_require(n->broker, &c);
+    }
+    meta_raise_level(&c, level);
     n->level.is_busy = true;
     metastore_submit(n->metastore, 0, &c, RAISE_MS, on_raised, n);
     meta_command_deinit(&c);
@@ -90,15 +100,9 @@ static void save_done(struct job *job)
         return;
     }
     // Only now does the identity file keep older programs out.
-    if (feature_is_enabled(FEATURE_SEGMENTS_IN_PLACE, n->level.saved.level)) {
-        store_keep_in_place(n->store);
-    }
-    if (feature_is_enabled(FEATURE_SNAPSHOT_OFFERS, n->level.saved.level)) {
-        store_enable_offers(n->store);
-    }
-    if (feature_is_enabled(FEATURE_REPLACED_ENTRIES, n->level.saved.level)) {
-        store_record_replaced(n->store);
-    }
+    store_keep_in_place(n->store);
+    store_enable_offers(n->store);
+    store_record_replaced(n->store);
 }
 
 static void follow(struct cluster *n, uint32_t level)
@@ -110,17 +114,80 @@ static void follow(struct cluster *n, uint32_t level)
     exec_submit(n->hooks.disk_thread(n->hooks.ctx), &n->level.job);
 }
 
+// ---- below the floor ----
+
+static uint32_t level_of_tree(const struct cluster *n)
+{
+    struct metastore_status status = {0};
+    if (n->metastore && metastore_group(n->metastore)) {
+        metastore_status(n->metastore, &status);
+    }
+    return status.level;
+}
+
+// A cluster that is being founded has no nodes yet. After a crash, the stored tree may be behind the identity file.
+uint32_t level_of_older_data(const struct cluster *n)
+{
+    const uint32_t level = level_of_tree(n);
+    const bool is_below = level != 0 && level < CLUSTER_LEVEL_FLOOR && n->identity.level < CLUSTER_LEVEL_FLOOR;
+    return is_below && broker_node_find(n->broker, span_str(n->config->node_name)) ? level : 0;
+}
+
+// A rescue works on a copy.
+bool level_awaits_operator(const struct cluster *n)
+{
+    if (level_of_older_data(n) == 0 || !broker_level_is_held(n->broker) || n->config->rescue_file) {
+        return false;
+    }
+    struct consensus_status s;
+    group_status(metastore_group(n->metastore), &s);
+    return config_voters(s.config) == 1;
+}
+
+void level_explain_wait(const struct cluster *n, struct buf *text)
+{
+    if (level_awaits_operator(n)) {
+        buf_printf(text,
+                   "waiting for an operator, because " LEVEL_HOLD_PARAMETER " holds this node at level %u and " WARREN_VERSION
+                   " needs level %d. Run `warrenctl enable_feature_flag warren_level_%d`, after which no release "
+                   "before " WARREN_PREVIOUS_VERSION " opens the data, or go back to the program that ran before",
+                   level_of_older_data(n), CLUSTER_LEVEL_FLOOR, CLUSTER_LEVEL_FLOOR);
+    } else {
+        buf_printf(text,
+                   "waiting for a majority of the cluster's nodes to run " WARREN_VERSION ", because the data is at level %u "
+                   "and needs level %d. Stop all nodes and start them with " WARREN_VERSION ", or go back to the "
+                   "program that ran before",
+                   level_of_older_data(n), CLUSTER_LEVEL_FLOOR);
+    }
+}
+
+// The leader must have seen all of its log, which may have set a hold or raised the level.
+static bool may_raise_to_floor(struct cluster *n)
+{
+    struct consensus_status s;
+    group_status(metastore_group(n->metastore), &s);
+    return s.role == ROLE_LEADER && s.is_ready && metastore_seen(n->metastore, 0) >= s.commit && !level_awaits_operator(n);
+}
+
+// ---- the turn ----
+
 uint64_t level_turn(struct cluster *n, uint64_t now)
 {
-    const uint32_t level = metastore_level(n->metastore, 0);
-    if (n->level.is_busy || level == 0 || !metastore_group(n->metastore)) {
+    const uint32_t level = level_of_tree(n);
+    if (n->level.is_busy || level == 0) {
         return UINT64_MAX;  // The end of each wakes the worker.
     }
-    if (level > n->identity.level) {
+    const bool is_below_floor = level < CLUSTER_LEVEL_FLOOR;
+    if (!is_below_floor && level > n->identity.level) {
         follow(n, level);
-    } else if (level < CLUSTER_LEVEL_OWN && !broker_level_is_held(n->broker) && now >= n->level.at_ns && may_raise(n)) {
-        n->level.at_ns = now + retry_longest_ns(RETRY_SOON);
-        raise_level(n);
+        return UINT64_MAX;
     }
-    return level < CLUSTER_LEVEL_OWN && !broker_level_is_held(n->broker) ? now + retry_longest_ns(RETRY_SOON) : UINT64_MAX;
+    if (!is_below_floor && (level == CLUSTER_LEVEL_OWN || broker_level_is_held(n->broker))) {
+        return UINT64_MAX;
+    }
+    if (now >= n->level.at_ns && (is_below_floor ? may_raise_to_floor(n) : may_raise(n))) {
+        n->level.at_ns = now + retry_longest_ns(RETRY_SOON);
+        raise_level(n, is_below_floor ? CLUSTER_LEVEL_FLOOR : CLUSTER_LEVEL_OWN);
+    }
+    return now + retry_longest_ns(RETRY_SOON);
 }

@@ -57,15 +57,13 @@ void member_hello(struct cluster *n, struct peer_hello *h)
     const char *names[CONFIG_PEERS_MAX];
     list_names(n, names);
     *h = (struct peer_hello){
-        .protocol_min = n->identity.level > PEER_PROTOCOL_MIN ? n->identity.level : PEER_PROTOCOL_MIN,
+        .protocol_min = n->identity.level,
         .protocol_max = PEER_PROTOCOL_MAX,
         .node_id = n->identity.node_id,
         .incarnation = n->identity.incarnation,
         .list_hash = n->is_lost ? 0 : formation_list_hash(names, n->config->peers_count),
         .feature_level = NET_LEVEL_OWN,
         .is_blank = identity_is_blank(&n->identity),
-        .fsms_len = 2,
-        .fsms = {{"queue", 1}, {"metadata", 1}},
     };
     progress_fill_hello(n, h);
     if (n->is_probing) {
@@ -522,7 +520,14 @@ static uint64_t wait_for_majority(struct cluster *n, uint64_t now)
     }
     struct absent a = {0};
     peer_net_each(n->peers, add_absent, &a);
-    node_wait_for(n, WAITING_FOR_MAJORITY "%s%s", a.len ? "; not here: " : "", a.names);
+    struct buf text = {0};
+    if (level_of_older_data(n) != 0) {
+        level_explain_wait(n, &text);
+    } else {
+        buf_printf(&text, WAITING_FOR_MAJORITY);
+    }
+    node_wait_for(n, "%.*s%s%s", (int)text.len, (const char *)text.ptr, a.len ? "; not here: " : "", a.names);
+    buf_deinit(&text);
     return UINT64_MAX;  // Whoever comes or goes wakes the worker.
 }
 

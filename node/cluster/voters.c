@@ -4,7 +4,6 @@
 //
 // Raft has no change that takes a vote away. Such a member is removed, and then taken in again as a learner.
 // It keeps its log meanwhile.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/log_names.h"
 #include "node/broker/placement/replicas.h"
@@ -139,10 +138,10 @@ bool zone_record(struct cluster *n)
 {
     const char *zone = n->config->zone ? n->config->zone : "";
     const struct broker_node *own = broker_node_by_id(n->broker, n->identity.node_id);
-    if (!own || span_equal(own->zone, span_str(zone))) {
+    if (!own || !broker_is_loaded(n->broker) || span_equal(own->zone, span_str(zone))) {
         return false;
     }
-    if (!n->is_recording_zone && feature_is_enabled(FEATURE_ZONES, broker_level(n->broker))) {
+    if (!n->is_recording_zone) {
         n->is_recording_zone = true;
         broker_node_set_zone(n->broker, own->name, zone, on_zone_recorded, n);
     }

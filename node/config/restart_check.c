@@ -96,6 +96,11 @@ static void describe_file(const char *path, struct buf *output)
     }
 }
 
+bool restart_check_is_asked(void)
+{
+    return getenv(VARIABLE) != NULL;
+}
+
 bool restart_check_judge(const struct node_config *next, struct buf *output, struct buf *why)
 {
     char *rest = getenv(VARIABLE);

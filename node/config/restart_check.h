@@ -8,6 +8,9 @@
 // check. The value holds only checksums of the secrets.
 void restart_check_describe(const struct node_config *running, struct buf *variable);
 
+// In the check: whether that variable is there.
+bool restart_check_is_asked(void);
+
 // In the check. Without that variable it does nothing. Returns false, after appending the reason to `why`, if
 // the node must not restart with `next` while its peers run. Otherwise it appends comments to `output` that
 // change whenever one of the configuration's files does.

@@ -53,7 +53,7 @@ static void on_majority(void *ctx, const struct meta_result *result)
 
 static uint64_t take_ticket(struct mgmt_request *r)
 {
-    if (mgmt_op_is_local(r->op)) {
+    if (mgmt_op_is_local(r->op) || !mgmt_gate(r->mgmt)) {
         return 0;
     }
     // A change must also build on what the nodes have written by themselves, such as a queue's members.

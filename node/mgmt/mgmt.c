@@ -10,6 +10,7 @@
 #include "node/mgmt/free_memory.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
+#include "node/mgmt/cluster/feature_flags.h"
 #include "node/mgmt/cluster/node_lifecycle.h"
 #include "node/mgmt/cluster/node_totals.h"
 #include "node/mgmt/parse.h"
@@ -190,7 +191,7 @@ static void run_here(struct mgmt_request *r)
         fail_usage(r, &text);
         return;
     }
-    if (!(r->op->flags & MGMT_BEFORE_READY) && (!c->broker || !broker_is_loaded(c->broker))) {
+    if (!(r->op->flags & MGMT_BEFORE_READY) && (!c->broker || !broker_is_loaded(c->broker)) && !feature_flag_is_awaited(r)) {
         const char *waiting = c->config.waiting_for(c->config.ctx);
         mgmt_fail(r, RC_BUSY, EXIT_UNAVAILABLE, "node %s is not up yet: %s", c->config.node_name,
                   waiting && *waiting ? waiting : "it is starting");

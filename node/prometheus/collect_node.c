@@ -86,7 +86,7 @@ static void add_resources(struct scrape *s)
     s->node[NODE_DISK_ALARM] = (c->config.alarms->own & ALARM_DISK) != 0;
     s->node[NODE_UNREACHABLE_PEERS] = cluster.nodes - cluster.nodes_up;
     s->node[NODE_HAS_MAJORITY] = cluster_has_majority(&cluster);
-    if (c->broker) {  // A node that waits for its first peers has no metadata yet.
+    if (c->broker && broker_is_loaded(c->broker)) {  // A node that waits for its peers may know no level yet.
         s->node[NODE_LEVEL] = metastore_level(c->metastore, 0);
         s->node[NODE_LEVEL_POSSIBLE] = cluster_level_possible(c);
     }

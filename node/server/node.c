@@ -354,6 +354,7 @@ enum rc node_open_metastore(struct node *n)
         .map_bytes = node_map_bytes(),
         .node_id = n->cluster.identity.node_id,
         .workers = n->workers_count,
+        .level_floor = CLUSTER_LEVEL_FLOOR,
         .meta = executor_port(n->meta, 0),
         .post = node_post,
         .has_ended = cluster_link_has_ended,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The server's command line, and the options that do not start a node.
 #include "node/server/options.h"
+#include "consensus/peer/identity.h"
 #include "node/auth/backend.h"
 #include "node/base/env.h"
 #include "node/base/log.h"
@@ -18,6 +19,7 @@
 #include "node/server/switches.h"
 #include <getopt.h>
 #include <libgen.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sysexits.h>
@@ -216,6 +218,39 @@ static void report(const struct options *o, enum log_level level, struct span li
     }
 }
 
+// Returns 0 unless the directory is a member's. Its node may be running, so this takes no lock.
+static uint32_t level_of_data(const struct node_config *c)
+{
+    char path[PATH_MAX];
+    uint8_t bytes[IDENTITY_FILE_MAX];
+    snprintf(path, sizeof(path), "%s/identity", c->data_dir);
+    FILE *file = fopen(path, "rbe");
+    if (!file) {
+        return 0;
+    }
+    const size_t len = fread(bytes, 1, sizeof(bytes), file);
+    fclose(file);
+    struct identity identity;
+    return identity_decode(span_of(bytes, len), &identity) == RC_OK && !identity_is_blank(&identity) ? identity.level : 0;
+}
+
+// The configuration is valid all the same, so only a rolling restart fails for this.
+static void check_level(const struct node_config *c)
+{
+    const uint32_t level = level_of_data(c);
+    if (level == 0 || level >= CLUSTER_LEVEL_FLOOR) {
+        return;
+    }
+    fprintf(stderr,
+            "%s: the node's data is at cluster level %u, and a rolling upgrade to " WARREN_VERSION " needs level %d. Run "
+            "`warrenctl enable_feature_flag warren_level_%d` while all nodes run " WARREN_PREVIOUS_VERSION ", or stop all "
+            "nodes and start them with " WARREN_VERSION "\n",
+            restart_check_is_asked() ? "error" : "warning", level, CLUSTER_LEVEL_FLOOR, CLUSTER_LEVEL_FLOOR);
+    if (restart_check_is_asked()) {
+        exit(EX_CONFIG);
+    }
+}
+
 _Noreturn void options_print_settings(const struct node_config *c)
 {
     static struct buf text, error;
@@ -223,6 +258,7 @@ _Noreturn void options_print_settings(const struct node_config *c)
         fprintf(stderr, "error: %.*s\n", SPAN_TEXT(buf_span(&error)));
         exit(EX_CONFIG);
     }
+    check_level(c);
     for (uint32_t i = 0; i < c->settings_count; i++) {
         const struct config_setting *s = &c->settings[i];
         if (!s->is_ignored && strcmp(s->origin, "default") != 0) {

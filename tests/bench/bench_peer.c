@@ -121,7 +121,7 @@ static void on_state(void *ctx, uint32_t node, enum node_verdict v, uint64_t inc
 static void side_open(struct side *s, int id)
 {
     uv_loop_init(&s->loop);
-    s->self = (struct peer_hello){.protocol_min = 1, .protocol_max = 1, .node_id = (uint32_t)id, .incarnation = 1,
+    s->self = (struct peer_hello){.protocol_min = PEER_PROTOCOL_MAX, .protocol_max = PEER_PROTOCOL_MAX, .node_id = (uint32_t)id, .incarnation = 1,
                                   .cluster_id = {1}, .store_id = {(uint8_t)id}};
     snprintf(s->self.name, sizeof(s->self.name), "n%d@bench", id);
     s->upcalls = (struct net_upcalls){.frame = id == 1 ? on_ack : on_frame, .reset = on_reset, .writable = on_writable,

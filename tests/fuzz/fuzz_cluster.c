@@ -137,8 +137,8 @@ static void put_any_ack(struct buf *to, struct rng *rng)
 
 static void fuzz_valid(struct buf *to, struct rng *rng)
 {
-    struct peer_hello h = {.protocol_min = 1,
-                           .protocol_max = 1,
+    struct peer_hello h = {.protocol_min = PEER_PROTOCOL_MIN,
+                           .protocol_max = PEER_PROTOCOL_MAX,
                            .incarnation = 3,
                            .lane = 1,
                            .name = "n1@localhost",

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // Feature flags, for tools that list or enable them. Warren has cluster levels instead (node/base/level.h),
-// which rise by themselves once every node knows them, unless an operator holds them. Each flag shows whether
-// the level it needs is reached, and enabling it by name raises a held level.
-#include "node/base/feature.h"
+// which rise by themselves once every node knows them, unless an operator holds them. RabbitMQ's flags are always
+// enabled. Each level has a flag of its own, and enabling that by name raises a held level.
+#include "node/mgmt/cluster/feature_flags.h"
+#include "node/base/level.h"
 #include "node/base/minmax.h"
 #include "node/broker/nodes.h"
 #include "node/broker/policies/level_hold.h"
+#include "node/cluster/cluster.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/listing.h"
 
@@ -15,55 +17,52 @@ enum { RAISE_TIMEOUT_MS = 10000 };
 enum demand { OPTIONAL, SOFT, HARD };
 
 // RabbitMQ's own flags, except those of plugins that Warren lacks. Many mark a change inside RabbitMQ that
-// has no counterpart here; they are always enabled, so that scripts which enable them succeed.
+// has no counterpart here; they are listed so that scripts which enable them succeed.
 static const char internal[] = "A step in the history of RabbitMQ's internals; it changes nothing in Warren";
 static const char upgrades[] = "Marks a release of RabbitMQ whose behaviour Warren has";
 static const struct flag {
     const char *name;
-    enum feature feature;
     enum demand demand;
     const char *description;
     const char *plugin;  // NULL for one of the broker itself.
 } flags[] = {
-#define ALWAYS FEATURE_NONE
-    {"classic_mirrored_queue_version", ALWAYS, HARD, internal, NULL},
-    {"classic_queue_type_delivery_support", ALWAYS, HARD, internal, NULL},
-    {"detailed_queues_endpoint", ALWAYS, SOFT, "The route /api/queues/detailed", "rabbitmq_management"},
-    {"direct_exchange_routing_v2", ALWAYS, HARD, internal, NULL},
-    {"drop_unroutable_metric", ALWAYS, HARD, "Unroutable messages are counted", "rabbitmq_management_agent"},
-    {"empty_basic_get_metric", ALWAYS, HARD, "Gets from an empty queue are counted",
+    {"classic_mirrored_queue_version", HARD, internal, NULL},
+    {"classic_queue_type_delivery_support", HARD, internal, NULL},
+    {"detailed_queues_endpoint", SOFT, "The route /api/queues/detailed", "rabbitmq_management"},
+    {"direct_exchange_routing_v2", HARD, internal, NULL},
+    {"drop_unroutable_metric", HARD, "Unroutable messages are counted", "rabbitmq_management_agent"},
+    {"empty_basic_get_metric", HARD, "Gets from an empty queue are counted",
      "rabbitmq_management_agent"},
-    {"feature_flags_v2", ALWAYS, HARD, internal, NULL},
-    {"implicit_default_bindings", ALWAYS, HARD, "Queues are bound to the default exchange by their names",
+    {"feature_flags_v2", HARD, internal, NULL},
+    {"implicit_default_bindings", HARD, "Queues are bound to the default exchange by their names",
      NULL},
-    {"khepri_db", ALWAYS, SOFT, "Metadata is replicated with Raft", NULL},
-    {"listener_records_in_ets", ALWAYS, HARD, internal, NULL},
-    {"maintenance_mode_status", ALWAYS, HARD, "Maintenance mode", NULL},
-    {"message_containers", ALWAYS, HARD, internal, NULL},
-    {"message_containers_deaths_v2", ALWAYS, SOFT, internal, NULL},
-    {"quorum_queue", ALWAYS, HARD, "Quorum queues", NULL},
-    {"quorum_queue_non_voters", ALWAYS, SOFT, "New replicas vote once they have caught up", NULL},
-    {"rabbit_exchange_type_local_random", FEATURE_HASH_AND_RANDOM_EXCHANGES, SOFT,
+    {"khepri_db", SOFT, "Metadata is replicated with Raft", NULL},
+    {"listener_records_in_ets", HARD, internal, NULL},
+    {"maintenance_mode_status", HARD, "Maintenance mode", NULL},
+    {"message_containers", HARD, internal, NULL},
+    {"message_containers_deaths_v2", SOFT, internal, NULL},
+    {"quorum_queue", HARD, "Quorum queues", NULL},
+    {"quorum_queue_non_voters", SOFT, "New replicas vote once they have caught up", NULL},
+    {"rabbit_exchange_type_local_random", SOFT,
      "The exchange type x-local-random", NULL},
-    {"rabbitmq_4.0.0", ALWAYS, SOFT, upgrades, NULL},
-    {"rabbitmq_4.1.0", ALWAYS, SOFT, upgrades, NULL},
-    {"rabbitmq_4.2.0", ALWAYS, SOFT, upgrades, NULL},
-    {"rabbitmq_4.3.0", ALWAYS, OPTIONAL, upgrades, NULL},
-    {"rabbitmq_4.4.0", FEATURE_RABBITMQ_4_4, OPTIONAL, upgrades, NULL},
-    {"restart_streams", FEATURE_STREAMS, HARD, "Restarting a stream with a preferred leader", NULL},
-    {"stream_filtering", FEATURE_STREAMS, HARD, "Filtering in streams", NULL},
-    {"stream_queue", FEATURE_STREAMS, HARD, "Streams", NULL},
-    {"stream_sac_coordinator_unblock_group", ALWAYS, HARD, internal, NULL},
-    {"stream_single_active_consumer", FEATURE_STREAMS, HARD, "Single active consumers of streams", NULL},
-    {"stream_update_config_command", FEATURE_STREAMS, HARD, "Policies change streams that exist", NULL},
-    {"tie_binding_to_dest_with_keep_while_cond", ALWAYS, OPTIONAL, internal, NULL},
-    {"topic_binding_projection_v4", ALWAYS, OPTIONAL, internal, NULL},
-    {"topic_binding_projection_v5", ALWAYS, OPTIONAL, internal, NULL},
-    {"track_qq_members_uids", ALWAYS, OPTIONAL, internal, NULL},
-    {"tracking_records_in_ets", ALWAYS, HARD, internal, NULL},
-    {"user_limits", FEATURE_USER_TAGS_AND_LIMITS, HARD, "Limits on a user's connections and channels", NULL},
-    {"virtual_host_metadata", FEATURE_VHOSTS, HARD, "Descriptions and tags of virtual hosts", NULL},
-#undef ALWAYS
+    {"rabbitmq_4.0.0", SOFT, upgrades, NULL},
+    {"rabbitmq_4.1.0", SOFT, upgrades, NULL},
+    {"rabbitmq_4.2.0", SOFT, upgrades, NULL},
+    {"rabbitmq_4.3.0", OPTIONAL, upgrades, NULL},
+    {"rabbitmq_4.4.0", OPTIONAL, upgrades, NULL},
+    {"restart_streams", HARD, "Restarting a stream with a preferred leader", NULL},
+    {"stream_filtering", HARD, "Filtering in streams", NULL},
+    {"stream_queue", HARD, "Streams", NULL},
+    {"stream_sac_coordinator_unblock_group", HARD, internal, NULL},
+    {"stream_single_active_consumer", HARD, "Single active consumers of streams", NULL},
+    {"stream_update_config_command", HARD, "Policies change streams that exist", NULL},
+    {"tie_binding_to_dest_with_keep_while_cond", OPTIONAL, internal, NULL},
+    {"topic_binding_projection_v4", OPTIONAL, internal, NULL},
+    {"topic_binding_projection_v5", OPTIONAL, internal, NULL},
+    {"track_qq_members_uids", OPTIONAL, internal, NULL},
+    {"tracking_records_in_ets", HARD, internal, NULL},
+    {"user_limits", HARD, "Limits on a user's connections and channels", NULL},
+    {"virtual_host_metadata", HARD, "Descriptions and tags of virtual hosts", NULL},
 };
 // Behind those comes a flag for each cluster level above the first.
 enum {
@@ -74,7 +73,7 @@ enum {
 struct listed_flag {
     char name[64];
     char description[128];
-    uint32_t level;
+    uint32_t level;  // 0 for RabbitMQ's flags.
     enum demand demand;
     const char *plugin;
 };
@@ -85,17 +84,13 @@ static struct listed_flag flag_at(size_t i)
     if (i < RABBITMQ_FLAGS) {
         snprintf(f.name, sizeof(f.name), "%s", flags[i].name);
         snprintf(f.description, sizeof(f.description), "%s", flags[i].description);
-        f.level = feature_level(flags[i].feature);
         f.demand = flags[i].demand;
         f.plugin = flags[i].plugin ? flags[i].plugin : "rabbit";
         return f;
     }
     f.level = (uint32_t)(i - RABBITMQ_FLAGS) + CLUSTER_LEVEL_FIRST + 1;
     snprintf(f.name, sizeof(f.name), "warren_level_%u", f.level);
-    snprintf(f.description, sizeof(f.description), "Cluster level %u%s", f.level,
-             f.level == feature_level(FEATURE_CLASSIC_QUEUES)
-                 ? ": classic queues, streams, policies and vhosts"
-                 : "");
+    snprintf(f.description, sizeof(f.description), "Cluster level %u", f.level);
     return f;
 }
 
@@ -175,6 +170,15 @@ static void on_raised(void *ctx, const struct meta_result *result)
     }
 }
 
+static void submit_raise(struct mgmt_request *r, uint32_t level)
+{
+    struct meta_command command;
+    meta_command_init(&command);
+    meta_raise_level(&command, (enum cluster_level)level);
+    metastore_submit(r->mgmt->metastore, 0, &command, RAISE_TIMEOUT_MS, on_raised, r);
+    meta_command_deinit(&command);
+}
+
 static void raise_level(struct mgmt_request *r, uint32_t level)
 {
     struct census c = take_census(r->mgmt, level);
@@ -183,11 +187,7 @@ static void raise_level(struct mgmt_request *r, uint32_t level)
                   "this flag needs every node upgraded and running, but %.*s",
                   SPAN_TEXT(buf_span(&c.obstacles)));
     } else {
-        struct meta_command command;
-        meta_command_init(&command);
-        meta_raise_level(&command, (enum cluster_level)level);
-        metastore_submit(r->mgmt->metastore, 0, &command, RAISE_TIMEOUT_MS, on_raised, r);
-        meta_command_deinit(&command);
+        submit_raise(r, level);
     }
     buf_deinit(&c.obstacles);
 }
@@ -212,6 +212,8 @@ static void enable_feature_flag(struct mgmt_request *r)
     if (!is_known) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "This feature flag is not supported by node %s: %.200s",
                   r->mgmt->config.node_name, request_arg(r, 0));
+    } else if (feature_flag_is_awaited(r)) {
+        submit_raise(r, CLUSTER_LEVEL_FLOOR);
     } else if (wanted <= metastore_level(r->mgmt->metastore, 0)) {
         mgmt_ok(r, NULL);
     } else if (!is_all) {
@@ -222,6 +224,14 @@ static void enable_feature_flag(struct mgmt_request *r)
     } else {
         mgmt_ok(r, "The remaining flags are enabled by themselves once every node is upgraded and running");
     }
+}
+
+bool feature_flag_is_awaited(struct mgmt_request *r)
+{
+    const struct listed_flag floor = flag_at(RABBITMQ_FLAGS + CLUSTER_LEVEL_FLOOR - CLUSTER_LEVEL_FIRST - 1);
+    const struct cluster *cluster = r->mgmt->config.cluster;
+    return r->op->run == enable_feature_flag && request_arg(r, 0) && strcmp(request_arg(r, 0), floor.name) == 0 &&
+           cluster && level_awaits_operator(cluster);
 }
 
 static const struct mgmt_listing feature_flags = {

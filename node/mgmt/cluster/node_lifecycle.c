@@ -64,7 +64,7 @@ struct early_request {
 static bool is_reading_metadata(const struct mgmt *c)
 {
     const bool is_member = c->config.cluster && c->config.cluster->membership == MEMBERSHIP_MEMBER;
-    return is_member && (!c->broker || !broker_is_loaded(c->broker));
+    return is_member && (!c->broker || !broker_is_loaded(c->broker)) && level_of_older_data(c->config.cluster) == 0;
 }
 
 static uint64_t early_request_look(struct turn_watch *watch)

@@ -323,6 +323,12 @@ static struct finding waiting_finding(struct doctor *d, const char *why, const s
     struct finding f = {.severity = SEVERITY_CRITICAL, .check = CHECK_NODE_WAITING, .node = c->node_name};
     if (c->is_app_stopped) {
         f.command = json_string("warrenctl start_app");
+    } else if (level_awaits_operator(c->cluster)) {
+        f.advice = "stop this node and start the program that ran before; or give up that way back with";
+        f.command = json_sprintf("warrenctl enable_feature_flag warren_level_%d", CLUSTER_LEVEL_FLOOR);
+    } else if (level_of_older_data(c->cluster) != 0 && (!refuser->refusal || refuser->refusal_kind == REFUSED_VERSION)) {
+        f.advice = "follow \"Upgrade from an older release\" in docs/operating/upgrading.md, then";
+        f.inspect = json_string("warrenctl await_startup");
     } else if (refuser->refusal && strstr(refuser->refusal, "was forgotten")) {
         f.check = CHECK_NODE_FORGOTTEN;
         f.advice =
@@ -393,7 +399,7 @@ void doctor_check_waiting(struct doctor *d, const char *why)
         f.last_resort = NULL;
     }
     doctor_report(d, f, "%s serves no clients: %s.", c->config.node_name,
-                  refuser.refusal ? refuser.refusal : why);
+                  refuser.refusal && level_of_older_data(c->config.cluster) == 0 ? refuser.refusal : why);
     if (request_has_access(d->request, MGMT_MONITORING)) {
         json_t *certificates = local_certificates(c);
         check_certificates(d, c->config.node_name, certificates);

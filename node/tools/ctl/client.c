@@ -255,7 +255,7 @@ static enum rc open_once(struct client *c, struct attempt *a, struct buf *error)
         client_close(c);
         return secured;
     }
-    // A tool runs no state machine, so it agrees to any version.
+    // A tool runs no state machine, so it agrees to any later version. hello_judge refuses older ones.
     struct peer_hello own = {.protocol_min = PEER_PROTOCOL_MIN,
                              .protocol_max = UINT16_MAX,
                              .incarnation = 1,
@@ -270,8 +270,6 @@ static enum rc open_once(struct client *c, struct attempt *a, struct buf *error)
     a->is_tls_demanded = rc != RC_OK && !a->uses_tls && span_equal(buf_span(&c->in), tls_record_demand());
     if (rc == RC_PEER_SECRET) {
         buf_printf(error, "%s", other_secret);
-    } else if (h.refusal == REFUSED_FULL) {
-        buf_printf(error, "the node's version takes no commands on its cluster port");
     } else if (rc != RC_OK && tls_failure(&c->transport)) {
         buf_printf(error, "%s", tls_failure(&c->transport));
     } else if (rc == RC_NOT_CONNECTED && !c->transport.session) {

@@ -16,16 +16,14 @@ static struct buf wire;        // Last thing said.
 static struct peer_hello make_hello(const char *name, uint8_t tag)
 {
     struct peer_hello h = {
-        .protocol_min = 1,
-        .protocol_max = 1,
+        .protocol_min = CLUSTER_LEVEL_FLOOR,
+        .protocol_max = CLUSTER_LEVEL_OWN,
         .cluster_id = {7},
         .store_id = {tag},
         .node_id = tag,
         .incarnation = 10u + tag,
         .list_hash = 99,
         .feature_level = 3,
-        .fsms_len = 2,
-        .fsms = {{.name = "quorum_queue", .version = 4}, {.name = "metastore", .version = 2}},
         .nonce = {tag, 1, 2, 3},
     };
     snprintf(h.name, sizeof(h.name), "%s", name);
@@ -103,9 +101,6 @@ START_TEST(two_that_share_the_secret_believe_each_others_hello)
     ck_assert_str_eq(b.peer.name, "a@h");
     ck_assert_uint_eq(b.peer.lane, LANE_LOG);
     ck_assert_uint_eq(b.peer.incarnation, 11);
-    ck_assert_uint_eq(b.peer.fsms_len, 2);
-    ck_assert_str_eq(b.peer.fsms[1].name, "metastore");
-    ck_assert_uint_eq(a.protocol, 1);
     end();
 }
 END_TEST
@@ -124,16 +119,13 @@ START_TEST(the_secret_is_never_sent)
 }
 END_TEST
 
-START_TEST(the_highest_common_version_is_taken)
+START_TEST(the_previous_release_is_accepted_at_its_own_level)
 {
-    hello_a.protocol_max = 5;
-    hello_b.protocol_max = 3;
+    hello_b.protocol_max = CLUSTER_LEVEL_FLOOR;
     begin("s", "s");
     go_to_judge();
     handshake_accept(&b, &wire);
     ck_assert_int_eq(hear(&a), RC_OK);
-    ck_assert_uint_eq(a.protocol, 3);
-    ck_assert_uint_eq(b.protocol, 3);
     end();
 }
 END_TEST
@@ -249,14 +241,54 @@ END_TEST
 
 START_TEST(no_common_version_is_refused_with_both_ranges)
 {
-    hello_a.protocol_min = 2;
-    hello_a.protocol_max = 4;
+    hello_a.protocol_min = hello_a.protocol_max = 99;
+    hello_b.protocol_max = 98;
     begin("s", "s");
     ck_assert_int_eq(hear(&b), RC_PENDING);
     ck_assert_int_eq(hear(&a), RC_PEER_VERSION);
-    ck_assert_ptr_nonnull(strstr(a.text, "1 to 1"));
-    ck_assert_ptr_nonnull(strstr(a.text, "2 to 4"));
+    ck_assert_ptr_nonnull(strstr(a.text, " to 98"));
+    ck_assert_ptr_nonnull(strstr(a.text, "99 to 99"));
     end();
+}
+END_TEST
+
+enum { FIRST = CLUSTER_LEVEL_FIRST, FLOOR = CLUSTER_LEVEL_FLOOR, OWN = CLUSTER_LEVEL_OWN };
+static const struct {
+    const char *own_name;
+    uint32_t own_level, peer_level, peer_program;
+    enum { MEMBER, BLANK, PROBING } peer_state;
+    const char *advice;  // NULL if the peer is accepted.
+} OLDER[] = {
+    {"a@h", FLOOR - 1, FLOOR - 1, FLOOR - 1, MEMBER, "Stop all nodes"},
+    {"a@h", OWN, FIRST, FLOOR - 1, BLANK, "Stop all nodes"},
+    {"a@h", FLOOR - 1, FLOOR - 1, FLOOR, MEMBER, "enable_feature_flag"},
+    {"a@h", FIRST, FLOOR - 1, FLOOR, MEMBER, "enable_feature_flag"},
+    {"a@h", FLOOR, FLOOR - 1, FLOOR, MEMBER, "enable_feature_flag"},
+    {"a@h", FIRST, FIRST, FLOOR, MEMBER, "enable_feature_flag"},
+    {"a@h", FLOOR, FIRST, FLOOR, MEMBER, NULL},  // It has joined, and has yet to catch up.
+    {"a@h", FIRST, FIRST, FLOOR, BLANK, NULL},
+    {"a@h", FIRST, FIRST, FLOOR, PROBING, NULL},
+    {"a@h", FLOOR - 1, FLOOR, FLOOR, MEMBER, NULL},
+    {"a@h", OWN, FLOOR - 1, OWN, MEMBER, NULL},  // It was down while the level rose.
+    {PEER_TOOL_NAME, FIRST, FLOOR - 1, FLOOR - 1, MEMBER, "Stop all nodes"},
+    {PEER_TOOL_NAME, FIRST, FLOOR - 1, FLOOR, MEMBER, "enable_feature_flag"},
+    {PEER_TOOL_NAME, FIRST, FIRST, FLOOR, MEMBER, NULL},
+    {PEER_TOOL_NAME, FIRST, FLOOR - 1, OWN, MEMBER, NULL},
+};
+
+START_TEST(anything_older_than_the_previous_release_at_its_level_is_refused_with_advice)
+{
+    hello_a = make_hello(OLDER[_i].own_name, 1);
+    hello_a.protocol_min = OLDER[_i].own_level;
+    hello_b.protocol_min = OLDER[_i].peer_level;
+    hello_b.protocol_max = OLDER[_i].peer_program;
+    hello_b.is_blank = OLDER[_i].peer_state == BLANK;
+    if (OLDER[_i].peer_state != PROBING) {
+        hello_b.joins[0] = '\0';
+    }
+    char text[PEER_TEXT_MAX + 1];
+    ck_assert_int_eq(hello_judge(&hello_a, &hello_b, text), OLDER[_i].advice ? REFUSED_VERSION : REFUSED_NONE);
+    ck_assert(!OLDER[_i].advice || (strstr(text, OLDER[_i].advice) && strstr(text, "b@h")));
 }
 END_TEST
 
@@ -543,7 +575,7 @@ int main(void)
     tcase_set_timeout(c, 60);
     tcase_add_test(c, two_that_share_the_secret_believe_each_others_hello);
     tcase_add_test(c, the_secret_is_never_sent);
-    tcase_add_test(c, the_highest_common_version_is_taken);
+    tcase_add_test(c, the_previous_release_is_accepted_at_its_own_level);
     tcase_add_test(c, a_blank_node_and_a_member_may_talk);
     tcase_add_test(c, another_secret_is_refused_and_told);
     tcase_add_test(c, an_acceptor_without_the_secret_is_not_believed);
@@ -552,6 +584,8 @@ int main(void)
     tcase_add_test(c, a_hello_changed_on_the_way_breaks_the_proof);
     tcase_add_test(c, no_common_version_is_refused_with_both_ranges);
     tcase_add_test(c, another_node_at_the_address_is_refused);
+    tcase_add_loop_test(c, anything_older_than_the_previous_release_at_its_level_is_refused_with_advice, 0,
+                        sizeof(OLDER) / sizeof(OLDER[0]));
     tcase_add_test(c, a_connection_to_oneself_is_refused);
     tcase_add_test(c, another_cluster_is_refused_with_a_proof);
     tcase_add_test(c, the_acceptors_own_reason_reaches_the_dialler_with_a_proof);

@@ -228,18 +228,6 @@ bool host_uses_leases(const struct host *h)
     return false;
 }
 
-void group_lease_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx)
-{
-    group_commit_barrier(g, timeout_ns, done, ctx);
-}
-
-uint64_t group_grant_lease(struct group *g, uint32_t node_id)
-{
-    (void)g;
-    (void)node_id;
-    return 0;
-}
-
 void group_applied(struct group *g, uint64_t index)
 {
     ck_assert_uint_le(index, g->handed);
