@@ -2,6 +2,7 @@
 // A parser by recursive descent. Beyond Erlang's syntax it takes a byte order mark, no-break spaces and lines
 // that end in CR, all of which come from editors and from text that was copied.
 #include "node/config/erlang_term.h"
+#include "node/base/byte_order_mark.h"
 #include "node/base/mem.h"
 #include <ctype.h>
 #include <stdlib.h>
@@ -57,7 +58,7 @@ static int skip_blanks(struct parser *p)
         is_comment = peek(p) == '%' || (is_comment && peek(p) != '\n' && peek(p) != '\r');
         if (is_comment || isspace(peek(p))) {
             p->at++;
-        } else if (!take(p, "\xC2\xA0") && !take(p, "\xEF\xBB\xBF")) {
+        } else if (!take(p, "\xC2\xA0") && !take(p, BYTE_ORDER_MARK)) {
             break;
         }
     }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A line may end in LF, CRLF or CR. The parser reads each of them as one '\n'.
 #include "node/config/shell_file.h"
+#include "node/base/byte_order_mark.h"
 #include "node/base/mem.h"
 #include <ctype.h>
 #include <stdlib.h>
@@ -283,11 +284,11 @@ static bool read_command(struct parser *p)
 bool shell_file_parse(struct shell_file *f, struct span text, char *const *environment, const char *host)
 {
     *f = (struct shell_file){0};
-    struct parser p = {.text = text, .line = 1, .environment = environment, .host = host, .file = f};
+    struct parser p = {
+        .text = byte_order_mark_skip(text), .line = 1, .environment = environment, .host = host, .file = f};
     if (text.len > 0 && memchr(text.ptr, 0, text.len)) {
         return fail(&p, 1, "the file has NUL bytes; save it as UTF-8");
     }
-    p.at = span_starts_with(text, "\xEF\xBB\xBF") ? 3 : 0;
     while (peek(&p) != END && read_command(&p)) {
     }
     buf_deinit(&p.value);

@@ -3,6 +3,7 @@
 //
 // A line may end in LF, CRLF or CR. Messages never quote a line that cannot be parsed, because it may hold a
 // password.
+#include "node/base/byte_order_mark.h"
 #include "node/config/loader.h"
 #include <ctype.h>
 
@@ -11,8 +12,7 @@ enum {
     VALUE_BYTES_MAX = 1 << 16,  // After expansion.
 };
 
-static const char long_quote[] = "'''";  // Its value may span lines.
-static const char byte_order_mark[] = "\xEF\xBB\xBF";
+static const char long_quote[] = "'''";           // Its value may span lines.
 static const char no_break_space[] = "\xC2\xA0";  // Comes with text that is copied from web pages.
 
 static char *skip_blanks(char *text)
@@ -22,7 +22,7 @@ static char *skip_blanks(char *text)
             text++;
         } else if (strncmp(text, no_break_space, 2) == 0) {
             text += 2;
-        } else if (strncmp(text, byte_order_mark, 3) == 0) {
+        } else if (strncmp(text, BYTE_ORDER_MARK, 3) == 0) {
             text += 3;
         } else {
             return text;

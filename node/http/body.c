@@ -3,6 +3,7 @@
 //
 // Nothing large is read before the user's permission is known, and nothing is parsed before it has been
 // measured. The parsed document goes to worker 0 as it is.
+#include "node/base/byte_order_mark.h"
 #include "node/http/form.h"
 #include "node/http/route.h"
 #include "node/mgmt/document.h"
@@ -95,10 +96,7 @@ static void parse_definitions(struct http_request *r)
 
 static void parse_object(struct http_request *r)
 {
-    struct span text = buf_span(&r->body);
-    if (span_starts_with(text, "\xef\xbb\xbf")) {
-        text = span_of(text.ptr + 3, text.len - 3);
-    }
+    const struct span text = byte_order_mark_skip(buf_span(&r->body));
     // Of a field that occurs twice only the last would count, and an option may narrow what the route does.
     const bool has_options = r->route->inputs && strstr(r->route->inputs, "--");
     const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | (has_options ? JSON_REJECT_DUPLICATES : 0);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/document.h"
+#include "node/base/byte_order_mark.h"
 #include "node/mgmt/json.h"
 
 // What jansson 2.14 allocates on a 64-bit machine, with the allocator's overhead. A value's cost includes its
@@ -79,13 +80,11 @@ void document_explain(const json_error_t *error, struct buf *why)
 
 json_t *document_parse(struct span text, struct buf *why)
 {
-    if (span_starts_with(text, "\xff\xfe") || span_starts_with(text, "\xfe\xff")) {
+    if (byte_order_mark_is_utf16(text)) {
         buf_printf(why, "the text is UTF-16; save it as UTF-8");
         return NULL;
     }
-    while (span_starts_with(text, "\xef\xbb\xbf")) {
-        text = span_of(text.ptr + 3, text.len - 3);
-    }
+    text = byte_order_mark_skip(text);
     if (text.len == 0) {
         buf_printf(why, "the text is empty; a JSON object is expected");
         return NULL;

@@ -173,6 +173,12 @@ def test_rates_follow_the_traffic(api, vhost):
     wait_until(has_rates, step_s=0.2)
 
 
+@pytest.mark.parametrize("marks", [1, 2])
+def test_a_body_may_begin_with_byte_order_marks(api, vhost, marks):
+    api.expect(201, "PUT", f"queues/{vhost}/q", ("\ufeff" * marks + '{"durable": true}').encode())
+    assert api.get(f"queues/{vhost}/q")["durable"]
+
+
 def test_definitions_have_a_tag_and_can_be_uploaded_as_a_form(api, vhost):
     first = api.request("GET", f"definitions/{vhost}")
     unchanged = {"If-None-Match": first.headers["ETag"]}

@@ -3,6 +3,7 @@
 #include "node/auth/oauth2/signing_key.h"
 #include "node/auth/oauth2/pem.h"
 #include "node/auth/oauth2/token.h"
+#include "node/base/byte_order_mark.h"
 #include "node/base/mem.h"
 #include "node/config/loader.h"
 #include <cjose/jws.h>
@@ -211,11 +212,12 @@ static json_t *parse_jwk(struct span text, struct buf *why)
 
 struct signing_key *signing_key_from_text(const char *id, struct span text, struct buf *why)
 {
-    if (span_starts_with(text, "\xFF\xFE") || span_starts_with(text, "\xFE\xFF")) {
+    if (byte_order_mark_is_utf16(text)) {
         buf_printf(why, "the text is UTF-16; save it as UTF-8");
         return NULL;
     }
-    size_t skipped = span_starts_with(text, "\xEF\xBB\xBF") ? 3 : 0;
+    text = byte_order_mark_skip(text);
+    size_t skipped = 0;
     while (skipped < text.len && text.ptr[skipped] <= ' ') {
         skipped++;
     }

@@ -2,6 +2,7 @@
 // publish: sends an argument, a file or the lines of standard input in batches, and counts the confirms.
 // One batch is under way at a time, and none is ever sent twice.
 #include "node/mgmt/messages/publish.h"
+#include "node/base/byte_order_mark.h"
 #include "node/base/limits.h"
 #include "node/base/minmax.h"
 #include "node/mgmt/fields.h"
@@ -301,21 +302,16 @@ static bool read_more(struct run *r, int fd, const char *name, struct buf *input
     return false;
 }
 
-static const char byte_order_mark[] = "\xef\xbb\xbf";
-
 // Windows programs end lines with CRLF and begin a file with a byte order mark. Joined files have several.
 static void add_line(struct run *r, struct span line)
 {
     const bool is_first = r->confirmed == 0 && r->batched == 0;
-    if (is_first && !r->failure &&
-        (span_starts_with(line, "\xff\xfe") || span_starts_with(line, "\xfe\xff"))) {
+    if (is_first && !r->failure && byte_order_mark_is_utf16(line)) {
         r->failure =
             cli_error(EXIT_DATAERR, "the input is UTF-16. Save it as UTF-8, or send it whole with --file.");
         return;
     }
-    while (span_starts_with(line, byte_order_mark)) {
-        line = span_of(line.ptr + strlen(byte_order_mark), line.len - strlen(byte_order_mark));
-    }
+    line = byte_order_mark_skip(line);
     if (line.len > 0 && line.ptr[line.len - 1] == '\r') {
         line.len--;
     }
@@ -336,7 +332,7 @@ static void add_lines(struct run *r)
         }
         buf_consume(&input, start);
     }
-    if (input.len > 0 && !span_equal(buf_span(&input), span_str(byte_order_mark))) {
+    if (byte_order_mark_skip(buf_span(&input)).len > 0) {
         add_line(r, buf_span(&input));
     }
     buf_deinit(&input);
