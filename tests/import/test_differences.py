@@ -165,3 +165,12 @@ def test_a_quorum_queue_passes_only_if_its_log_proves_it_empty(volume, last, sho
     done = subprocess.run([f"{build}/warren-import", "--dry-run", volume], capture_output=True, text=True)
     assert done.returncode == (69 if shown else 0), done.stderr
     assert not shown or (f" {shown} " in done.stdout and f"their number is {shown}\n" in done.stderr)
+
+
+def test_the_table_of_queues_lines_up_with_wide_characters(volume):
+    names = "注文一覧", "12345678"  # They are equally wide.
+    for name in names:
+        add_queue(volume, b"/", name.encode(), [])
+    shown = subprocess.check_output([f"{build}/warren-import", "--dry-run", volume], text=True).splitlines()
+    wide, plain = (next(line for line in shown if name in line) for name in names)
+    assert wide.replace(*names) == plain and plain.endswith(" classic          0             0")

@@ -182,6 +182,26 @@ def test_a_pretty_table_lines_up(nasty):
     assert len(lines) > len(NASTY) and len({len(line) for line in lines}) == 1
 
 
+@pytest.mark.parametrize("locale", ["C", "C.UTF-8"])
+def test_a_pretty_table_lines_up_with_wide_characters_and_accents(single, locale):
+    for name in "注文一覧", "cafe\u0301":
+        single.declare("n1", name)
+
+    def lines(formatter):
+        words = "-q", "list_queues", "name", "type", "--formatter", formatter
+        return single.do("ctl", "n1", *words, env={"LC_ALL": locale}).stdout.splitlines()
+
+    table = lines("pretty_table")
+    assert table[:3] + sorted(table[3:-1]) + table[-1:] == [
+        "┌──────────┬────────┐",
+        "│ name     │ type   │",
+        "├──────────┼────────┤",
+        "│ cafe\u0301     │ quorum │",
+        "│ 注文一覧 │ quorum │",
+        "└──────────┴────────┘"]
+    assert "注文一覧\tquorum" in lines("table")
+
+
 def test_json_output_is_one_document_for_every_verb_that_only_reads(nasty):
     prefixes = ("list_", "check_", "is_", "has_", "status", "cluster_status", "ping", "doctor", "memory_",
                 "listeners", "alarms", "metadata_", "server_version", "log_", "version")

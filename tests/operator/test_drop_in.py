@@ -184,6 +184,17 @@ def test_rabbitmqadmin_lists_purges_deletes_exports_and_imports(single, admin, t
     assert [b["destination"] for b in api.get("exchanges/lists/amq.direct/bindings/source")] == ["jobs"]
 
 
+def test_the_table_of_rabbitmqadmin_lines_up_with_wide_characters(single, admin):
+    Api(single).put("vhosts/wide")
+    admin("-V", "wide", "declare", "queue", "name=注文一覧")
+    assert admin("-V", "wide", "list", "queues", "name", "durable").splitlines() == [
+        "+----------+---------+",
+        "| name     | durable |",
+        "+----------+---------+",
+        "| 注文一覧 | True    |",
+        "+----------+---------+"]
+
+
 def test_rabbitmqadmin_publishes_and_gets(admin, tmp_path):
     admin("declare", "queue", "name=mail")
     assert admin("get", "queue=mail") == "No items\n"

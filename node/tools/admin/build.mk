@@ -1,5 +1,5 @@
 # The image's rabbitmqadmin. Included by the Makefile.
-ADMIN_ARCHIVES := $(addprefix $(B)/lib/,node-tools-admin.a node-base.a)
+ADMIN_ARCHIVES := $(addprefix $(B)/lib/,node-tools-admin.a node-tools-text.a node-base.a)
 programs: $(B)/warren-admin
 $(B)/warren-admin: $(B)/obj/node/tools/admin/main.o $(ADMIN_ARCHIVES)
 	$(call say,linking $@)

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // warren-admin, the rabbitmqadmin of the container image. Like that tool, it exits with 1 for any failure.
 #include "node/base/escape.h"
-#include "node/base/mem.h"
 #include "node/tools/admin/admin_http.h"
 #include "node/tools/admin/admin_payload.h"
+#include "node/tools/text/text_table.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -68,36 +68,16 @@ static const char *cell_at(json_t *rows, size_t row, size_t column)
     return json_string_value(json_array_get(json_array_get(rows, row), column));
 }
 
-static void put_rule(struct buf *out, const size_t *widths, size_t count)
-{
-    for (size_t k = 0; k < count; k++) {
-        buf_u8(out, '+');
-        memset(buf_extend(out, widths[k] + 2), '-', widths[k] + 2);
-    }
-    buf_printf(out, "+\n");
-}
-
 static void put_table(struct buf *out, json_t *rows)
 {
-    const size_t count = json_array_size(json_array_get(rows, 0));
-    size_t *widths = mem_zalloc(count * sizeof(*widths));
+    struct text_table table = {.columns_count = json_array_size(json_array_get(rows, 0)),
+                               .frame = TEXT_FRAME_ASCII};
     for (size_t i = 0; i < json_array_size(rows); i++) {
-        for (size_t k = 0; k < count; k++) {
-            const size_t width = strlen(cell_at(rows, i, k));
-            widths[k] = width > widths[k] ? width : widths[k];
+        for (size_t k = 0; k < table.columns_count; k++) {
+            text_table_add(&table, span_str(cell_at(rows, i, k)));
         }
     }
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        if (i <= 1) {
-            put_rule(out, widths, count);
-        }
-        for (size_t k = 0; k < count; k++) {
-            buf_printf(out, "| %-*s ", (int)widths[k], cell_at(rows, i, k));
-        }
-        buf_printf(out, "|\n");
-    }
-    put_rule(out, widths, count);
-    free(widths);
+    text_table_put(&table, out, true);
 }
 
 static void put_tsv(struct buf *out, json_t *rows, bool has_header)

@@ -3,10 +3,10 @@
 // and the object for programs.
 #include "node/tools/ctl/print.h"
 #include "node/base/escape.h"
-#include "node/base/mem.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
+#include "node/tools/text/text_table.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -138,59 +138,19 @@ static void put_json_rows(struct buf *out, json_t *columns, json_t *rows, bool i
     buf_printf(out, "%s", is_stream ? "" : "]\n");
 }
 
-// Appends a cell and returns its width in characters.
-static size_t put_measured(struct buf *out, json_t *value)
-{
-    size_t at = out->len, width = 0;
-    for (print_cell(out, value); at < out->len; at++) {
-        width += (out->ptr[at] & 0xc0) != 0x80;
-    }
-    return width;
-}
-
-static void put_rule(struct buf *out, const size_t *widths, size_t count, const char *const corners[3])
-{
-    for (size_t k = 0; k < count; k++) {
-        buf_printf(out, "%s", corners[k > 0]);
-        for (size_t n = 0; n < widths[k] + 2; n++) {
-            buf_printf(out, "─");
-        }
-    }
-    buf_printf(out, "%s\n", corners[2]);
-}
-
-static void put_boxed_row(struct buf *out, json_t *row, const size_t *widths, size_t count)
-{
-    for (size_t k = 0; k < count; k++) {
-        buf_printf(out, "│ ");
-        const size_t width = put_measured(out, json_array_get(row, k));
-        buf_printf(out, "%*s", (int)(widths[k] - width + 1), "");
-    }
-    buf_printf(out, "│\n");
-}
-
 static void put_pretty_table(struct buf *out, json_t *columns, json_t *rows, bool has_header)
 {
-    const size_t count = json_array_size(columns), start = out->len;
-    size_t *widths = mem_zalloc(count * sizeof(*widths));
+    struct text_table table = {.columns_count = json_array_size(columns), .frame = TEXT_FRAME_LINES};
+    struct buf cell = {0};
     for (size_t i = 0; i <= json_array_size(rows); i++) {
-        for (size_t k = 0; k < count; k++) {
-            const size_t width =
-                put_measured(out, json_array_get(i == 0 ? columns : json_array_get(rows, i - 1), k));
-            widths[k] = width > widths[k] ? width : widths[k];
-            out->len = start;
+        for (size_t k = 0; k < table.columns_count; k++) {
+            cell.len = 0;
+            print_cell(&cell, json_array_get(i == 0 ? columns : json_array_get(rows, i - 1), k));
+            text_table_add(&table, buf_span(&cell));
         }
     }
-    put_rule(out, widths, count, (const char *const[]){"┌", "┬", "┐"});
-    if (has_header) {
-        put_boxed_row(out, columns, widths, count);
-        put_rule(out, widths, count, (const char *const[]){"├", "┼", "┤"});
-    }
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        put_boxed_row(out, json_array_get(rows, i), widths, count);
-    }
-    put_rule(out, widths, count, (const char *const[]){"└", "┴", "┘"});
-    free(widths);
+    buf_deinit(&cell);
+    text_table_put(&table, out, has_header);
 }
 
 // Rows without columns are sentences. A script that asks for silence goes by the exit code, unless the

@@ -9,6 +9,7 @@
 #include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 #include "node/tools/import/importer.h"
+#include "node/tools/text/text_table.h"
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -161,30 +162,6 @@ static struct escaped_name field(json_t *object, const char *key)
     return escape_name(json_bytes(json_object_get(object, key)));
 }
 
-// The bytes beyond one for each character, which printf counts although they take no room.
-static int extra_bytes(json_t *row, const char *key)
-{
-    const struct escaped_name name = field(row, key);
-    int count = 0;
-    for (size_t i = 0; name.text[i] != '\0'; i++) {
-        count += (name.text[i] & 0xc0) == 0x80;
-    }
-    return count;
-}
-
-static int column_width(json_t *rows, const char *key)
-{
-    enum { WIDTH_MAX = 60 };
-    size_t width = strlen("queue");
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        const size_t len = strlen(field(json_array_get(rows, i), key).text);
-        if (len > width && len <= WIDTH_MAX) {
-            width = len;
-        }
-    }
-    return (int)width;
-}
-
 struct count_text importer_bound_text(uint64_t messages_max)
 {
     struct count_text count = {"unknown"};
@@ -194,38 +171,76 @@ struct count_text importer_bound_text(uint64_t messages_max)
     return count;
 }
 
-static void print_counts(FILE *to, json_t *row)
+static void add_count(struct text_table *table, json_t *row, const char *key)
 {
+    char text[sizeof("-9223372036854775808")];
+    snprintf(text, sizeof(text), "%lld", (long long)number_or(row, key, 0));
+    text_table_add(table, span_str(text));
+}
+
+static void add_remarks(struct text_table *table, json_t *row)
+{
+    static const char *const remarks[][2] = {
+        {"expired", "of them expired"}, {"transient", "transient left out"}, {"dropped", "dropped"}};
+    struct buf text = {0};
+    if (json_object_get(row, "left_at_most")) {
+        buf_printf(&text, "(not imported)");
+    }
+    for (size_t k = 0; k < sizeof(remarks) / sizeof(remarks[0]); k++) {
+        const long long count = (long long)number_or(row, remarks[k][0], 0);
+        if (count > 0) {
+            buf_printf(&text, "%s(%lld %s)", text.len > 0 ? "  " : "", count, remarks[k][1]);
+        }
+    }
+    if (json_is_true(json_object_get(row, "is_damaged"))) {
+        buf_printf(&text, "%s(damaged)", text.len > 0 ? "  " : "");
+    }
+    text_table_add(table, buf_span(&text));
+    buf_deinit(&text);
+}
+
+static void add_queue(struct text_table *table, json_t *row)
+{
+    static const char *const names[] = {"vhost", "name", "type"};
+    for (size_t k = 0; k < sizeof(names) / sizeof(names[0]); k++) {
+        const struct escaped_name name = field(row, names[k]);
+        text_table_add(table, span_str(name.text));
+    }
     json_t *left = json_object_get(row, "left_at_most");
     if (left) {
-        const uint64_t bound = json_is_null(left) ? SCHEMA_UNKNOWN_COUNT : (uint64_t)json_integer_value(left);
-        fprintf(to, "%10s %13s  (not imported)", importer_bound_text(bound).text, "-");
+        const struct count_text bound = importer_bound_text(
+            json_is_null(left) ? SCHEMA_UNKNOWN_COUNT : (uint64_t)json_integer_value(left));
+        text_table_add(table, span_str(bound.text));
+        text_table_add(table, span_str("-"));
     } else {
-        fprintf(to, "%10lld %13lld", (long long)number_or(row, "messages", 0),
-                (long long)number_or(row, "bytes", 0));
+        add_count(table, row, "messages");
+        add_count(table, row, "bytes");
     }
+    add_remarks(table, row);
 }
 
 static void print_queues(FILE *to, json_t *rows)
 {
-    static const char *const remarks[][2] = {
-        {"expired", "of them expired"}, {"transient", "transient left out"}, {"dropped", "dropped"}};
-    const int vhost_width = column_width(rows, "vhost"), name_width = column_width(rows, "name");
-    fprintf(to, "\n%-*s  %-*s  %-7s %10s %13s\n", vhost_width, "vhost", name_width, "queue", "type",
-            "messages", "bytes");
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        json_t *row = json_array_get(rows, i);
-        fprintf(to, "%-*s  %-*s  %-7s ", vhost_width + extra_bytes(row, "vhost"), field(row, "vhost").text,
-                name_width + extra_bytes(row, "name"), field(row, "name").text, field(row, "type").text);
-        print_counts(to, row);
-        for (size_t k = 0; k < sizeof(remarks) / sizeof(remarks[0]); k++) {
-            if (number_or(row, remarks[k][0], 0) > 0) {
-                fprintf(to, "  (%lld %s)", (long long)number_or(row, remarks[k][0], 0), remarks[k][1]);
-            }
-        }
-        fputs(json_is_true(json_object_get(row, "is_damaged")) ? "  (damaged)\n" : "\n", to);
+    enum { COLUMNS = 6, NAME_WIDTH_MAX = 60 };
+    static const char *const titles[COLUMNS] = {"vhost", "queue", "type", "messages", "bytes", ""};
+    static const struct text_column columns[COLUMNS] = {
+        {.width_max = NAME_WIDTH_MAX},
+        {.width_max = NAME_WIDTH_MAX},
+        {.width_min = 7},
+        {.width_min = 9, .is_right_aligned = true},
+        {.width_min = 12, .is_right_aligned = true},
+    };
+    struct text_table table = {.columns_count = COLUMNS, .columns = columns, .frame = TEXT_FRAME_NONE};
+    for (size_t k = 0; k < COLUMNS; k++) {
+        text_table_add(&table, span_str(titles[k]));
     }
-    fputc('\n', to);
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        add_queue(&table, json_array_get(rows, i));
+    }
+    struct buf text = {0};
+    text_table_put(&table, &text, true);
+    fprintf(to, "\n%.*s\n", (int)text.len, (const char *)text.ptr);
+    buf_deinit(&text);
 }
 
 static void print_lines(FILE *to, const char *prefix, json_t *entries)

@@ -2,26 +2,13 @@
 #include "node/tools/top/screen.h"
 #include "node/base/escape.h"
 #include "node/base/minmax.h"
+#include "node/tools/text/text_width.h"
 #include <wchar.h>
 
 static const char cut_mark[] = "..";
 enum { CUT_MARK_WIDTH = sizeof(cut_mark) - 1 };
 
 // ---- Characters ----
-
-// Takes the first character off `text`, which must be valid UTF-8.
-static uint32_t take_character(struct span *text)
-{
-    const uint8_t first = text->ptr[0];
-    const size_t len = first < 0x80 ? 1 : (size_t)__builtin_clz(~((uint32_t)first << 24));
-    assert(len <= text->len);
-    uint32_t code = len == 1 ? first : first & (0x7FU >> len);
-    for (size_t i = 1; i < len; i++) {
-        code = code << 6 | (text->ptr[i] & 0x3FU);
-    }
-    *text = span_of(text->ptr + len, text->len - len);
-    return code;
-}
 
 // Accents and vowel signs stay with their letter. Other characters without a width are invisible, turn the
 // direction of the line, or change the width of their neighbour in some terminals.
@@ -38,7 +25,7 @@ static void escape_for_screen(struct buf *out, struct span text)
     escape_text(&valid, text);
     for (struct span rest = buf_span(&valid); rest.len > 0;) {
         const struct span before = rest;
-        const uint32_t code = take_character(&rest);
+        const uint32_t code = text_take_character(&rest);
         if (is_shown_as_it_is(code, before.len < valid.len)) {
             buf_bytes(out, before.ptr, before.len - rest.len);
         } else {
@@ -55,7 +42,7 @@ static struct span start_of(struct span text, uint32_t width_max, uint32_t *widt
     *width = 0;
     while (rest.len > 0) {
         struct span next = rest;
-        const uint32_t more = (uint32_t)wcwidth((wchar_t)take_character(&next));
+        const uint32_t more = text_character_width(text_take_character(&next));
         if (more > width_max - *width) {
             break;
         }
@@ -65,20 +52,13 @@ static struct span start_of(struct span text, uint32_t width_max, uint32_t *widt
     return span_of(text.ptr, text.len - rest.len);
 }
 
-static uint32_t width_of_escaped(struct span text)
-{
-    uint32_t width;
-    start_of(text, UINT32_MAX, &width);
-    return width;
-}
-
 // The longest end of an escaped text that fits into `width_max`, and does not begin with an accent.
 static struct span end_of(struct span text, uint32_t width_max)
 {
-    uint32_t width = width_of_escaped(text);
+    uint32_t width = text_width(text);
     while (text.len > 0) {
         struct span next = text;
-        const uint32_t first = (uint32_t)wcwidth((wchar_t)take_character(&next));
+        const uint32_t first = text_character_width(text_take_character(&next));
         if (width <= width_max && first > 0) {
             break;
         }
@@ -92,7 +72,7 @@ uint32_t screen_width_of(struct span text)
 {
     struct buf escaped = {0};
     escape_for_screen(&escaped, text);
-    const uint32_t width = width_of_escaped(buf_span(&escaped));
+    const uint32_t width = text_width(buf_span(&escaped));
     buf_deinit(&escaped);
     return width;
 }
@@ -116,7 +96,7 @@ static void add_run(struct screen *s, enum screen_style style, struct span escap
         const struct screen_run run = {s->line, s->column, style, s->text.len, escaped.len};
         buf_bytes(&s->runs, &run, sizeof(run));
         buf_span_bytes(&s->text, escaped);
-        s->column += width_of_escaped(escaped);
+        s->column += text_width(escaped);
     }
     assert(s->column <= s->width);
 }
@@ -133,7 +113,7 @@ static void add_cut(struct screen *s, enum screen_style style, struct span escap
                     enum screen_fit fit)
 {
     uint32_t taken;
-    if (width_of_escaped(escaped) <= width || width <= CUT_MARK_WIDTH) {
+    if (text_width(escaped) <= width || width <= CUT_MARK_WIDTH) {
         add_run(s, style, start_of(escaped, width, &taken));
         return;
     }
@@ -151,7 +131,7 @@ void screen_put_cell(struct screen *s, enum screen_style style, struct span text
     struct buf escaped = {0};
     escape_for_screen(&escaped, text);
     width = min_u32(width, s->width - s->column);
-    const uint32_t end = s->column + width, needed = width_of_escaped(buf_span(&escaped));
+    const uint32_t end = s->column + width, needed = text_width(buf_span(&escaped));
     if (fit == FIT_NUMBER && needed < width) {
         add_spaces(s, style, width - needed);
     }

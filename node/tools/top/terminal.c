@@ -3,8 +3,6 @@
 #include "node/tools/top/terminal.h"
 #include "node/tools/ctl/interrupt.h"
 #include "node/tools/top/view.h"
-#include <langinfo.h>
-#include <locale.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -28,15 +26,6 @@ static const struct {
 };
 
 static bool has_colour;  // Like ncurses' own state, it belongs to the process.
-
-void terminal_choose_locale(void)
-{
-    if (!setlocale(LC_CTYPE, "") || strcmp(nl_langinfo(CODESET), "UTF-8") != 0) {
-        setlocale(LC_CTYPE,
-                  "C");  // This stays if the next is missing, and only ASCII is then shown as it is.
-        setlocale(LC_CTYPE, "C.UTF-8");
-    }
-}
 
 uint32_t terminal_output_width(void)
 {

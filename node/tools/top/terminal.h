@@ -5,8 +5,6 @@
 
 enum terminal_event { TERMINAL_IDLE, TERMINAL_KEY, TERMINAL_RESIZED, TERMINAL_ENDED };
 
-// Chooses a locale with UTF-8, which all of warrenctl's output has, for the widths of characters.
-void terminal_choose_locale(void);
 // The width of standard output, or 0 if that is no terminal.
 uint32_t terminal_output_width(void);
 

@@ -2,6 +2,7 @@
 #include "node/tools/top/top.h"
 #include "node/mgmt/parse.h"
 #include "node/tools/ctl/progress_line.h"
+#include "node/tools/text/text_width.h"
 #include "node/tools/top/gather.h"
 #include "node/tools/top/layout.h"
 #include "node/tools/top/terminal.h"
@@ -110,7 +111,7 @@ json_t *top_run(struct target *t)
     if (answer) {
         return answer;
     }
-    terminal_choose_locale();
+    text_choose_locale();
     progress_line_begin_wait("%s to answer", target_label(t));
     struct gatherer *g = gather_create(t, interval_ms, &answer);
     progress_line_end_wait();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/tools/top node/base
+// links: node/tools/top node/tools/text node/base
 #include "node/tools/top/figure.h"
 #include "node/tools/top/layout.h"
 #include "node/tools/top/trouble.h"
