@@ -269,6 +269,7 @@ static bool read_host(struct span text, struct link_uri *uri, struct buf *why)
         return refuse(why, "its port is not a number from 1 to 65535");
     }
     uri->port = (uint16_t)number;
+    uri->has_port = port.len > 0;
     for (size_t i = 0; i < text.len; i++) {
         if (!isalnum(text.ptr[i]) && !has_byte(span_str(is_bracketed ? ":." : "-._"), (char)text.ptr[i])) {
             return refuse(why, "its host is not a host name or an address");

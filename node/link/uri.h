@@ -18,6 +18,7 @@ struct link_uri {
     char *shown;  // The URI without its credentials and query, for logs, listings and headers.
     char *host;   // NULL: the end is in this cluster and uses no socket.
     uint16_t port;
+    bool has_port;  // Otherwise `port` is the default of the scheme.
     bool is_tls;
     char *user, *password;
     char *vhost;  // NULL: the default, which is "/".

@@ -137,3 +137,21 @@ def test_a_refusal_by_the_broker_ends_the_run(cluster, stream, login, flags, tex
 def test_bad_options_are_named(cluster, flags, text):
     done = run("-h", uri(cluster), *flags)
     assert done.returncode == 64 and text in done.stderr
+
+
+@pytest.mark.parametrize("scheme", ["amqp", "mqtts", "rabbitmq-stream"])
+@pytest.mark.parametrize("rest, text", [
+    ("127.0.0.1:70000", "port"), ("127.0.0.1:secret", "port"), ("guest:secret/1@127.0.0.1:1", "%2F"),
+    ("[::1:1", "IPv6"), ("127.0.0.1:1/a%2", "hexadecimal"), ("127.0.0.1:1?heartbeat=5", "query"),
+])
+def test_a_bad_uri_is_refused_and_not_shown(scheme, rest, text):
+    done = run("-h", f"{scheme}://{rest}")
+    assert done.returncode == 64 and text in done.stderr and "secret" not in done.stderr
+
+
+def test_the_parts_of_a_uri_are_decoded(cluster):
+    cluster.ctl("n1", "add_vhost", "a/b")
+    cluster.ctl("n1", "add_user", "me@home", "p:/ w")
+    cluster.ctl("n1", "set_permissions", "-p", "a/b", "me@home", ".*", ".*", ".*")
+    result("-h", uri(cluster, login="me%40home:p%3A%2F%20w@") + "/a%2Fb", "-u", "named", "-C", 1, "-D", 1)
+    assert cluster.json("n1", "list_queues", "-p", "a/b", "name") == [{"name": "named"}]

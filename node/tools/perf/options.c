@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The command line. Flags that RabbitMQ's PerfTest also has keep its names.
-#include "node/base/percent.h"
 #include "node/base/version.h"
+#include "node/link/uri.h"
 #include "node/tools/perf/perf.h"
 #include <ctype.h>
 #include <errno.h>
@@ -93,24 +93,6 @@ static uint64_t number(int flag, unsigned long long min, unsigned long long max)
     return value;
 }
 
-// Decodes in place.
-static const char *percent_decoded(char *text)
-{
-    char *to = text;
-    for (struct span rest = span_str(text); rest.len > 0;) {
-        uint8_t byte = 0;
-        if (!percent_take(&rest, &byte) || byte == 0) {
-            refuse("a '%%' in a URI must be followed by two hexadecimal digits other than 00");
-        }
-        *to++ = (char)byte;
-    }
-    *to = 0;
-    if (to - text >= PERF_NAME_BYTES) {
-        refuse("a part of a URI is longer than %d bytes", PERF_NAME_BYTES - 1);
-    }
-    return text;
-}
-
 // Ends the text at `at`, which may be NULL, and returns what follows.
 static char *cut(char *at)
 {
@@ -118,6 +100,40 @@ static char *cut(char *at)
         *at++ = 0;
     }
     return at;
+}
+
+static const char *part_or(const char *part, const char *otherwise)
+{
+    if (part && strlen(part) >= PERF_NAME_BYTES) {
+        refuse("a part of a URI is longer than %d bytes", PERF_NAME_BYTES - 1);
+    }
+    return part ? part : otherwise;
+}
+
+// After its scheme, the URI of every protocol has the syntax of AMQP's. The strings are never freed.
+static struct perf_uri read_address(const char *text, const struct perf_protocol *protocol, bool is_tls)
+{
+    struct buf amqp = {0}, why = {0}, port = {0};
+    buf_printf(&amqp, "amqp://%s", text);
+    struct link_uri uri;
+    if (!link_uri_parse(buf_span(&amqp), &uri, &why)) {
+        refuse("a URI is not valid: %.*s", (int)why.len, (const char *)why.ptr);
+    }
+    buf_deinit(&amqp);
+    free(uri.shown);
+    const char *default_port = is_tls ? protocol->default_tls_port : protocol->default_port;
+    if (uri.has_port) {
+        buf_printf(&port, "%u", uri.port);
+        buf_u8(&port, 0);
+    }
+    return (struct perf_uri){
+        .host = part_or(uri.host, "localhost"),
+        .port = part_or((const char *)port.ptr, default_port),
+        .is_tls = is_tls,
+        .user = part_or(uri.user, "guest"),
+        .password = part_or(uri.password, "guest"),
+        .vhost = part_or(uri.vhost, "/"),
+    };
 }
 
 static void add_uri(struct perf_options *o, char *text)
@@ -140,24 +156,7 @@ static void add_uri(struct perf_options *o, char *text)
         refuse("give at most %d URIs, all with the same protocol", PERF_URIS_MAX);
     }
     o->protocol = protocol;
-    rest += 2;
-    char *vhost = cut(strchr(rest, '/'));
-    char *host = cut(strrchr(rest, '@'));
-    char *user = host ? rest : NULL;
-    char *password = user ? cut(strchr(user, ':')) : NULL;
-    host = host ? host : rest;
-    char *after_ipv6 = *host == '[' ? cut(strchr(++host, ']')) : NULL;
-    const char *port = cut(strchr(after_ipv6 ? after_ipv6 : host, ':'));
-    o->uris[o->uris_count++] = (struct perf_uri){
-        .host = *host ? host : "localhost",
-        .port = port     ? port
-                : is_tls ? protocol->default_tls_port
-                         : protocol->default_port,
-        .is_tls = is_tls,
-        .user = user ? percent_decoded(user) : "guest",
-        .password = password ? percent_decoded(password) : "guest",
-        .vhost = vhost && *vhost ? percent_decoded(vhost) : "/",
-    };
+    o->uris[o->uris_count++] = read_address(rest + 2, protocol, is_tls);
 }
 
 static void add_arguments(struct perf_options *o)
