@@ -1,4 +1,4 @@
-"""What warrenctl and the log say when nodes are paused, stopped, remote or of the first release."""
+"""What warrenctl and the log say when nodes are paused, stopped, remote or of the previous release."""
 import json
 import os
 import signal
@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 NODES = ("n1", "n2", "n3")
@@ -177,8 +177,8 @@ def test_a_node_is_reached_through_its_cluster_port_with_the_secret(healthy, box
     assert healthy.json("n1", "-n", "n3", "status")["pid"] == healthy.pid("n3")
 
 
-def test_nodes_of_the_first_release_ask_and_answer():
-    with Cluster(3, env={"WARREN_BUILD": release_build()}) as c:
+def test_nodes_of_the_previous_release_ask_and_answer():
+    with Cluster(3, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as c:
         new = {"WARREN_BUILD": build}
         c.do("stop", "n1")
         c.do("start", "n1", env=new)
@@ -198,7 +198,7 @@ def test_nodes_of_the_first_release_ask_and_answer():
             wait_until(lambda: rows("list_connections", "node") == ["n1@localhost", "n2@localhost"])
             assert rows("list_channels", "consumer_count") == ["1", "1"]
         status = c.do("ctl", "n1", "cluster_status", env=new).stdout
-        assert "n2@localhost: RabbitMQ 4.3.6 (Warren 0.1)" in status and status.count("(Warren 0.1)") == 2
+        assert status.count(f"(Warren {c.json('n2', 'status')['warren_version']})") == 2
         assert "n1@localhost" in c.ctl("n2", "-n", "n1@localhost", "quorum_status", "led-by-n1").stdout
 
 

@@ -21,13 +21,14 @@ from base_image import NoBase
 from containers import debian_base
 from engine import Engine, NoEngine, run
 from waiting import wait_until
-from warren import build, release_build, top
+from warren import PREVIOUS_RELEASE, build, release_build, top
 
 pytestmark = pytest.mark.timeout(1800)
 PREFIX = f"warren-scripts-{os.getpid()}"
 BASE, IMAGE, OLD_IMAGE = (f"{PREFIX}-{kind}" for kind in ("base", "drop-in", "old"))
 HOSTS = ("mq1", "mq2", "mq3")
 COOKIE = {"RABBITMQ_ERLANG_COOKIE": "the-same-on-every-node"}
+OWN_NAMES = {"WARREN_RABBITMQ_NAMES": ""}  # A new node is warren@HOST, as in the default image.
 FINISHED = "the script has finished"
 
 # Every script may use these. `finished` stands before the command that keeps the container running.
@@ -175,7 +176,7 @@ def programs_of(release, folder):
 
 @pytest.fixture(scope="module", autouse=True)
 def images(tmp_path_factory):
-    scratch, old = tmp_path_factory.mktemp("images"), release_build("4e51b21f")
+    scratch, old = tmp_path_factory.mktemp("images"), release_build(PREVIOUS_RELEASE)
     with contextlib.ExitStack() as stack:
         try:
             stack.callback(Engine(is_isolated=True).stop)
@@ -330,11 +331,11 @@ def test_the_cluster_keeps_its_messages_through_restarts(name):
             project.await_queues(queues)
 
 
-def test_a_cluster_of_0_7_0_upgrades_one_container_at_a_time():
+def test_a_cluster_of_the_previous_release_upgrades_one_container_at_a_time():
     """Its script would reset a node at each start if cluster_status had only the nodes' own names."""
     nodes = [f"warren@{host}" for host in HOSTS]
     with Project(SET_UPS["join_by_hand"]) as project:
-        project.form(OLD_IMAGE)
+        project.form(OLD_IMAGE, **OWN_NAMES)
         project.await_cluster(nodes)
         queues = project.fill()
         project.set_up = SetUp(RESET_UNLESS_MEMBER)
@@ -351,13 +352,13 @@ def test_a_cluster_of_0_7_0_upgrades_one_container_at_a_time():
 
 
 @pytest.mark.parametrize("named_by", ["nodename", "list", "nothing"])
-def test_a_fresh_container_replaces_a_member_of_0_7_0_only_if_it_has_that_name(named_by):
+def test_a_fresh_container_replaces_a_member_called_warren_only_if_it_has_that_name(named_by):
     nodes = [f"warren@{host}" for host in HOSTS]
     listing = "".join(
         f"echo cluster_formation.classic_config.nodes.{i} = {node} >>/etc/rabbitmq/rabbitmq.conf\n"
         for i, node in enumerate(nodes, 1))
     with Project(SET_UPS["join_by_hand"]) as project:
-        project.form(OLD_IMAGE)
+        project.form(**OWN_NAMES)
         project.await_cluster(nodes)
         project.execute("mq1", "warrenctl", "publish", "q", "kept", "--declare", "--queue-type", "quorum")
         project.remove("mq2", with_volume=True)

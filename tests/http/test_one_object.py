@@ -15,7 +15,7 @@ from mqtt_raw import Mqtt
 from one_object import CONF, Objects, ask, connection_name
 from stream_client import StreamClient
 from waiting import wait_until
-from warren import RELEASE_0_7, Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 OTHERS = 1000
 PROTOCOLS = {"WARREN_PROTOCOLS": "mqtt stomp"}
@@ -59,8 +59,8 @@ def test_the_work_does_not_grow_with_the_other_objects():
 
 @pytest.fixture(scope="module")
 def mixed():
-    """n1 runs 0.7.0, which lists all objects and then filters them. The others run this version."""
-    with Cluster(3, CONF, PROTOCOLS | {"WARREN_BUILD": release_build(RELEASE_0_7)}) as cluster:
+    """n1 runs the previous release, and the others run this version."""
+    with Cluster(3, CONF, PROTOCOLS | {"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as cluster:
         for node in ("n2", "n3"):
             cluster.do("stop", node)
             cluster.do("start", node, env={"WARREN_BUILD": build})

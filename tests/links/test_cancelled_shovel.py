@@ -9,8 +9,9 @@ import pytest
 from federation import EVERYTHING
 from http_api import path
 from shovels import ShovelSite
+from stream_ids import NodeWithoutStreamIds
 from waiting import wait_until
-from warren import RELEASE_0_6, Cluster, build, release_build
+from warren import Cluster
 
 CANCEL = struct.pack(">BHIHHBBB", 1, 1, 6, 60, 30, 0, 1, 0xCE)  # basic.cancel on channel 1.
 QOS = struct.pack(">BHIHH", 1, 1, 11, 60, 10)  # Without its arguments and its end.
@@ -91,7 +92,7 @@ def test_it_delivers_nothing_from_before_its_start(start, expected):
 
 @pytest.mark.long
 def test_a_new_stream_without_an_id_is_recognised():
-    with Cluster(1) as cluster, Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_6)}) as source:
+    with Cluster(1) as cluster, NodeWithoutStreamIds() as source:
         assert moved_around_a_cancellation(cluster, "first", source) == [*OLD, b"3", b"last"]
 
 
@@ -99,7 +100,7 @@ def test_a_new_stream_without_an_id_is_recognised():
 @pytest.mark.parametrize("connections", [1, 2])
 def test_a_stream_without_an_id_is_recognised_after_retention_has_removed_its_start(connections):
     bodies = [b"%d" % i * 1000 for i in range(60)]
-    with Cluster(1) as cluster, Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_6)}) as far:
+    with Cluster(1) as cluster, NodeWithoutStreamIds() as far:
         site, source = ShovelSite(cluster, "v"), ShovelSite(far, "v")
         source.put(path("users", "reader"), {"password": "secret", "tags": ""})
         source.put(path("permissions", "v", "reader"), EVERYTHING)
@@ -119,14 +120,3 @@ def test_a_stream_without_an_id_is_recognised_after_retention_has_removed_its_st
             wait_until(lambda: relay.links[0].fileno() < 0, "the end of the cancelled connection")
             source.publish("", "in", b"last")
             assert site.bodies("out", b"last") == [*bodies, b"last"]
-
-
-@pytest.mark.long
-def test_it_repeats_nothing_at_the_level_of_0_6():
-    with Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_6)}) as held:
-        held.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        held.do("stop", "n1")
-        held.env["WARREN_BUILD"] = build
-        held.do("start", "n1")
-        held.do("await", "n1")
-        assert moved_around_a_cancellation(held, "first") == [*OLD, b"3", b"last"]

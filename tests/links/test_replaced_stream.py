@@ -1,6 +1,6 @@
 """A shovel keeps its position in another broker's stream only if it can prove that the stream is the same.
 
-The messages are equal, and have no id or timestamp. Warren 0.6.0 and RabbitMQ do not tell a stream's id.
+The messages are equal, and have no id or timestamp. RabbitMQ does not tell a stream's id.
 """
 import contextlib
 import itertools
@@ -15,17 +15,18 @@ from federation import EVERYTHING
 from http_api import path
 from real_rabbitmq import RabbitMQ
 from shovels import ShovelSite
+from stream_ids import NodeWithoutStreamIds
 from waiting import wait_until
 from wall_clock import DAY_MS, WallClock
-from warren import RELEASE_0_6, Cluster, release_build
+from warren import Cluster
 
 pytestmark = pytest.mark.keeps_vhost("each test makes a vhost of its own")
 BODIES = [b"0", b"1", b"2"]
 PROTOCOLS = ["amqp091", "amqp10"]
 BROKERS = {"warren": lambda: Cluster(1),
-           "0.6.0": lambda: Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_6)}),
+           "no ids": NodeWithoutStreamIds,
            "rabbitmq": lambda: RabbitMQ("4.3")}
-WITHOUT_ID = [pytest.param("0.6.0", marks=pytest.mark.long),
+WITHOUT_ID = [pytest.param("no ids", marks=pytest.mark.long),
               pytest.param("rabbitmq", marks=pytest.mark.alone)]
 # A consumer that starts at a numbered offset, in either protocol.
 RESUMING = re.compile(rb"x-stream-offsetl|stream-offset-spec[\x44\x53\x80]")
@@ -214,7 +215,7 @@ def test_no_jump_of_a_clock_changes_the_verdict(tmp_path, whose, written_days, r
         node.do("start", "n1", env=clock.env)
         node.do("await", "n1")
 
-    with (Cluster(1) as near_node, BROKERS["0.6.0"]() as far_node,
+    with (Cluster(1) as near_node, NodeWithoutStreamIds() as far_node,
           new_sites(near_node, far_node) as (near, far)):
         read_from(near, far, "amqp091", "first")
         with locked_out(near, far):

@@ -20,7 +20,7 @@ from probe import CONFIRMED, publish_to_each
 from reshaping import replace
 from turns import no_stall
 from waiting import LIMIT_S, wait_until
-from warren import Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 GIVES_UP_DATA = re.compile("delete_queue|purge_queue|forget_cluster_node|force_boot|force_reset|"
                            "recover_queue|restart_stream")
@@ -147,8 +147,8 @@ def test_a_node_that_founded_a_second_cluster_says_so():
 
 
 @pytest.mark.long
-def test_a_cluster_with_0_3_0_gets_an_answer():
-    old, new = {"WARREN_BUILD": release_build("d8922e82")}, {"WARREN_BUILD": build}
+def test_a_cluster_with_the_previous_release_gets_an_answer():
+    old, new = {"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}, {"WARREN_BUILD": build}
     with Cluster(3, env=old) as cluster:
         stuck = filled_queue(cluster, Amqp09, "quorum", "stuck", 10)
         filled_queue(cluster, Amqp09, "quorum", "lonely", 10)
@@ -162,7 +162,7 @@ def test_a_cluster_with_0_3_0_gets_an_answer():
                 return {(f["check"], f["queue"]) for f in found if "queue" in f}
             wait_until(lambda: named() == {("consumer_stuck", "stuck"), ("unconsumed", "lonely")}, "both")
             rows = cluster.json("n2", "list_consumers", "messages_unacknowledged")
-            assert sorted(str(row["messages_unacknowledged"]) for row in rows) == ["", "3"]
+            assert [row["messages_unacknowledged"] for row in rows] == [3, 3]
             cluster.ctl("n2", "silence_finding", "unconsumed")
             assert named() == {("consumer_stuck", "stuck")}
             assert "findings" in cluster.json("n1", "doctor")

@@ -14,7 +14,7 @@ from http_api import Api
 from lone_node import Node
 from metrics import Scrape
 from waiting import LIMIT_S, wait_until
-from warren import Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 ACTOR = "user_who_performed_action"
 PLUGIN = "warren.enabled_plugins = rabbitmq_event_exchange\n"
@@ -243,14 +243,13 @@ def test_a_client_cannot_publish_an_event(cluster):
 
 
 @pytest.mark.long
-def test_an_upgraded_node_sends_events_and_copies_to_a_node_of_0_2_0():
+def test_an_upgraded_node_sends_events_and_copies_to_the_previous_release():
     upgraded = {"WARREN_BUILD": build}
-    with Cluster(3, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
+    with Cluster(3, PLUGIN, {"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as mixed:
         for step in ("stop", "start", "await"):
             mixed.do(step, "n1", env=upgraded)
-        mixed.do("ctl", "n1", "enable", "rabbitmq_event_exchange", env=upgraded)
         mixed.do("ctl", "n1", "trace_on", env=upgraded)
-        with listening(mixed, "queue.created") as events, Listener(mixed, TRACE, node="n2") as copies:
+        with Listener(mixed, TRACE, node="n2") as copies, listening(mixed, "queue.created") as events:
             with scenario.connect(mixed) as connection:
                 channel = connection.channel()
                 channel.queue_declare("new", durable=True)

@@ -1,6 +1,6 @@
-"""Take-overs and wills keep their order between release 0.7.0 and this one, with any numbers of workers."""
+"""Take-overs and wills keep their order beside the previous release, with any numbers of workers."""
 from mqtt_raw import DISCONNECT, Mqtt
-from warren import RELEASE_0_7, Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 TAKEN_OVER = 0x8E
 # Each pair of nodes follows each other in both directions, and each node follows itself.
@@ -34,7 +34,7 @@ def hop(cluster, name, watcher, **login):
 
 
 def test_a_client_moves_between_nodes_of_both_releases(tmp_path):
-    env = {"WARREN_BUILD": release_build(RELEASE_0_7), "WARREN_PROTOCOLS": "mqtt"}
+    env = {"WARREN_BUILD": release_build(PREVIOUS_RELEASE), "WARREN_PROTOCOLS": "mqtt"}
     with Cluster(3, "warren.workers = 4\n", env) as cluster:
         upgrade(cluster, "n1", 16, tmp_path)
         upgrade(cluster, "n2", 2, tmp_path)

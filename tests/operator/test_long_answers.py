@@ -1,4 +1,4 @@
-"""Management answers that need many frames, also between this version and release 0.2.0."""
+"""Management answers that need many frames, also between this version and the previous release."""
 import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
@@ -9,7 +9,7 @@ import pytest
 from http_api import Api
 from metrics import Scrape
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 CONSUMERS, PADDING = 20, "x" * 100_000  # Each node's answer is larger than its smallest share of memory.
@@ -28,7 +28,7 @@ def paddings(cluster, node):
 
 
 def test_long_answers_arrive_whole_in_both_directions_when_memory_is_short():
-    with Cluster(2, env={"WARREN_BUILD": release_build("98634b1")}) as mixed, ExitStack() as stack:
+    with Cluster(2, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as mixed, ExitStack() as stack:
         mixed.do("stop", "n1")
         for verb in ("start", "await"):
             mixed.do(verb, "n1", env={"WARREN_BUILD": build})

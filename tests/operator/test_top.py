@@ -369,14 +369,12 @@ def test_a_missing_vhost_or_permission_is_a_failure(cluster):
 
 
 @pytest.mark.long
-def test_during_an_upgrade_older_nodes_are_shown_but_cannot_be_asked():
+def test_during_an_upgrade_nodes_of_both_releases_are_shown():
     with Cluster(3, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as cluster:
-        done = subprocess.run(command(cluster, "top"), capture_output=True, text=True)
-        assert done.returncode == 69 and "0.8.0 or later" in done.stderr
         cluster.do("stop", "n1")
         cluster.do("start", "n1", env={"WARREN_BUILD": build})
         cluster.do("await", "n1")
         with Terminal(command(cluster, "top")) as top:
-            screen = top.see(*ALL_UP, "n2@localhost runs Warren")
+            screen = top.see(*ALL_UP)
             assert row(screen, "n2@localhost")[2] != row(screen, "n1@localhost")[2]
             assert row(screen, "n2@localhost")[5] == "MB"

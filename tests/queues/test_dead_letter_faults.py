@@ -4,7 +4,8 @@ import time
 
 import pytest
 
-from dead_letters import AT_LEAST_ONCE, counters, declare, declare_with_target, publish, ready, route_to, wait_for_ready
+from dead_letters import (AT_LEAST_ONCE, counters, declare, declare_with_target, publish, ready, route_to,
+                          wait_for_ready)
 from waiting import wait_until
 from wall_clock import YEAR_MS, WallClock
 from warren import Cluster, Consumer, Publisher

@@ -15,7 +15,7 @@ from running_ctl import RunningCtl
 from stream_client import StreamClient, sub_batch
 from tenants import Tenant, depth
 from waiting import LIMIT_S, wait_until
-from warren import RELEASE_0_6, Cluster, Consumer, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, Consumer, build, release_build
 
 TYPES = ["quorum", "classic", "stream"]
 
@@ -386,9 +386,9 @@ def test_the_restart_of_a_lone_replica_is_reported():
 
 
 @pytest.mark.long
-def test_nodes_of_0_6_take_publishes_and_are_named_by_tail():
+def test_publish_and_tail_reach_queues_on_nodes_of_the_previous_release():
     new = {"WARREN_BUILD": build}
-    with Cluster(3, env={"WARREN_BUILD": release_build(RELEASE_0_6)}) as cluster:
+    with Cluster(3, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as cluster:
         def ctl(words):
             return cluster.do("ctl", *words.split(), env=new, check=False)
 
@@ -400,8 +400,5 @@ def test_nodes_of_0_6_take_publishes_and_are_named_by_tail():
             assert "Published 3 " in done.stdout
         assert "Published 2 " in ctl("n2 -n n1 publish new b -c 2").stdout
         assert ctl("n1 publish nosuch a").returncode == 65
-        assert len(ctl("n2 tail new --duration 0.3").stdout.splitlines()) == 5
-        for words in "n1 tail new", "n2 tail old", "n1 tail -e amq.topic":
-            refused = ctl(words)
-            assert refused.returncode == 69 and "older version" in refused.stderr, words
-        assert "n1@localhost are not shown: it runs an older" in ctl("n2 tail -e amq.topic -d 0.3").stderr
+        for words, count in ("n1 tail new", 5), ("n2 tail old", 3):
+            assert len(ctl(f"{words} -c {count}").stdout.splitlines()) == count, words

@@ -9,7 +9,7 @@ import stomp
 from commands import run
 from stomp_raw import PROTOCOLS, Client
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 WINDOW = 100
@@ -92,10 +92,10 @@ def test_stompjs_loses_nothing_over_websocket_when_the_leader_is_killed():
         assert cluster.leader("n2", "orders") != "n1"
 
 
-def test_stomp_works_on_each_node_that_has_been_upgraded_from_0_2_0():
+def test_stomp_works_on_each_node_that_has_been_upgraded():
     kinds = ("classic", "quorum", "stream")
     durable = {"destination": "/topic/news", "id": "reader", "durable": "true", "auto_delete": "false"}
-    with Cluster(3, env={**PROTOCOLS, "WARREN_BUILD": release_build("98634b1")}) as cluster:
+    with Cluster(3, env={**PROTOCOLS, "WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as cluster:
         for kind in kinds:
             cluster.declare("n3", kind, {"x-queue-type": kind})
         for number, node in enumerate(("n1", "n2", "n3")):

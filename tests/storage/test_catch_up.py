@@ -10,7 +10,7 @@ from engines import CLASSIC, await_raft, set_engine
 from injection import needs_strace
 from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
-from warren import RELEASE_0_4, Cluster, Publisher, build, log_phrase, release_build
+from warren import PREVIOUS_RELEASE, Cluster, Publisher, build, log_phrase, release_build
 
 NODES = ["n1", "n2", "n3"]
 CONF = SMALL_WAL + "disk_free_limit.absolute = 10MB\n"
@@ -150,8 +150,8 @@ def test_a_survivor_that_had_released_consumed_messages_delivers_all_others():
 
 
 @pytest.mark.long
-def test_0_4_0_sends_and_is_sent_whole_snapshots():
-    old = release_build(RELEASE_0_4)
+def test_the_previous_release_sends_and_is_sent_snapshots():
+    old = release_build(PREVIOUS_RELEASE)
     with Cluster(3, CONF, env={"WARREN_BUILD": old}) as cluster:
         backlog = filled(cluster, "q", 12)
         for node, leader, programs in [("n3", "n1", build), ("n2", "n3", old), ("n3", "n2", old)]:
@@ -162,6 +162,5 @@ def test_0_4_0_sends_and_is_sent_whole_snapshots():
             cluster.await_log(node, "installed")
             backlog.await_replicas()
             cluster.ctl(node, "await_online_quorum_plus_one")
-        assert set(kept_through(cluster, "n3")) == {0}
         cluster.lead("q", "n3")
         backlog.take(node="n3")

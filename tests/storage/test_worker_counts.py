@@ -7,7 +7,7 @@ import pytest
 from every_type import Queues
 from mqtt_raw import Mqtt
 from stream_client import StreamClient
-from warren import RELEASE_0_7, Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 SETS = 3  # Of one queue of each type, so that they lie on several workers.
 SESSIONS = 6
@@ -36,9 +36,9 @@ def resume(cluster, node, number):
     pytest.param("quorum", (4, 4, 4), [(1, 16, 3), (5, 1, 2)], id="three nodes"),
 ])
 def test_queues_streams_and_sessions_outlast_a_change_of_the_workers(durable_type, first, later):
-    """The first data is that of 0.7.0, whose default did not follow the memory."""
+    """The first data is that of the previous release."""
     conf = f"warren.workers = {first[0]}\nmqtt.durable_queue_type = {durable_type}\n"
-    env = {"WARREN_PROTOCOLS": "mqtt", "WARREN_BUILD": release_build(RELEASE_0_7)}
+    env = {"WARREN_PROTOCOLS": "mqtt", "WARREN_BUILD": release_build(PREVIOUS_RELEASE)}
     with Cluster(len(first), conf, env) as cluster:
         last = f"n{cluster.nodes}"
         sets = [Queues(cluster) for _ in range(SETS)]

@@ -11,7 +11,7 @@ from metrics import Scrape
 from stream_client import Chunk, Code, ConsumerUpdate
 from stream_testing import connect, new_stream
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 numbers = itertools.count()
@@ -253,8 +253,8 @@ def test_a_bad_super_stream_is_refused_with_the_reason_and_leaves_nothing(api, v
 
 
 @pytest.mark.long
-def test_the_clients_of_a_node_of_release_0_2_0_are_listed():
-    with Cluster(2, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
+def test_the_clients_of_a_node_of_the_previous_release_are_listed():
+    with Cluster(2, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as mixed:
         mixed.do("stop", "n1")
         for verb in ("start", "await"):
             mixed.do(verb, "n1", env={"WARREN_BUILD": build})

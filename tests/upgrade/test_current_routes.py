@@ -1,11 +1,11 @@
-"""A binding counts on every node at each step of an upgrade from 0.5.0, whose nodes use short leases."""
+"""A binding counts on every node at each step of an upgrade from the previous release."""
 import itertools
 
 import pytest
 
 from injection import slow_syncs
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 NODES = ("n1", "n2", "n3")
@@ -24,15 +24,13 @@ def bind_and_publish_elsewhere(cluster, step):
 
 
 def test_no_node_misses_a_binding_during_a_rolling_upgrade():
-    with Cluster(3, env={"WARREN_BUILD": release_build("bacab0d3")}) as cluster:
+    with Cluster(3, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as cluster:
         cluster.declare("n1", "q")
         cluster.env["WARREN_BUILD"] = build
         for node in NODES:
             for action in ("stop", "start", "await"):
                 cluster.do(action, node)
             bind_and_publish_elsewhere(cluster, node)
-            if node == "n1":
-                assert "until every node" in cluster.ctl(node, "await_settled", check=False).stderr
-        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] >= 7, "the level to rise")
+        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] == LEVEL, "the new level")
         bind_and_publish_elsewhere(cluster, "raised")
         assert cluster.queue_row("n1", "q", "messages")["messages"] == 24

@@ -1,13 +1,13 @@
-"""Backlogs beyond a consumer's window pass both ways between this version and one without byte credit."""
+"""Backlogs beyond a consumer's window pass both ways between this version and the previous release."""
 import pytest
 from flood import login, take
-from warren import Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 
 
 def test_deliveries_cross_between_an_old_node_and_a_new_one():
-    old = {"WARREN_BUILD": release_build("bacab0d3")}
+    old = {"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}
     with Cluster(3, "queue_leader_locator = client-local", old) as cluster:
         cluster.do("stop", "n2")
         cluster.do("start", "n2", env={"WARREN_BUILD": build})

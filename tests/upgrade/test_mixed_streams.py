@@ -1,7 +1,6 @@
-"""Streams pass between nodes of 0.7.0, whose workers share one bulk connection, and nodes of this version.
+"""Streams pass between nodes of the previous release and nodes of this version.
 
-Every node has another number of workers, which changes with its upgrade. One node goes back to 0.7.0 after
-it has had a bulk connection for each worker.
+Every node has another number of workers, which changes with its upgrade. One node goes back in between.
 """
 from pathlib import Path
 
@@ -11,7 +10,7 @@ from stream_client import Code
 from stream_files import read_from
 from stream_testing import NODES, connect, declare_publishers
 from waiting import wait_until
-from warren import RELEASE_0_7, Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 STREAMS = [f"s{number}" for number in range(12)]
@@ -47,7 +46,7 @@ def write_and_read_everywhere(cluster, written):
 
 
 def test_streams_work_at_each_step_of_an_upgrade_that_changes_the_workers():
-    old = release_build(RELEASE_0_7)
+    old = release_build(PREVIOUS_RELEASE)
     with Cluster(3, "warren.workers = 3", {"WARREN_BUILD": old}) as cluster:
         restart(cluster, "n3", old, 2)
         for number, stream in enumerate(STREAMS):
