@@ -16,7 +16,6 @@
 //
 // Once the node is up the others are forgotten like by forget_cluster_node, which gives each group a configuration without
 // them. Then the file goes. Until then nobody is let in, and each start does all of this again, finding done what was done.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/broker/placement/replicas.h"
@@ -311,11 +310,9 @@ static void on_recovered(void *ctx, const struct broker_result *r)
 
 static void recover(struct unsettled *u, const struct broker_queue *q, uint64_t config_index)
 {
-    if (feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(u->broker))) {
-        const struct broker_recovery how = {.survivor = u->own, .config_index = config_index};
-        u->node->force.recovering++;
-        broker_queue_recover(u->broker, q, &how, on_recovered, u->node);
-    }
+    const struct broker_recovery how = {.survivor = u->own, .config_index = config_index};
+    u->node->force.recovering++;
+    broker_queue_recover(u->broker, q, &how, on_recovered, u->node);
 }
 
 // A stream needs it written into its record that this node is its only voter.

@@ -212,15 +212,6 @@ static json_t *across_restart(struct target *t)
     return target_ask_patiently(t, t->command->request, command_timeout_ms(t->command));
 }
 
-// A node of 0.2 would ignore the option, so a dry run goes under a name that it refuses.
-static json_t *rebalance(struct target *t)
-{
-    if (command_has_flag(t->command, "dry-run")) {
-        json_object_set_new(t->command->request, "verb", json_string("plan_rebalance"));
-    }
-    return ask(t);
-}
-
 static json_t *recover_standby(struct target *t)
 {
     interrupt_exit_with(
@@ -246,10 +237,8 @@ static json_t *join_cluster(struct target *t)
 {
     json_array_set_new(json_object_get(t->command->request, "args"), 0,
                        target_real_name(t, command_arg(t->command, 0)));
-    const bool asks_for_ram = command_has_flag(t->command, "ram");
-    json_object_del(json_object_get(t->command->request, "options"), "ram");  // Older nodes refuse it.
     json_t *answer = across_restart(t);
-    if (asks_for_ram && answer_is_ok(answer)) {
+    if (command_has_flag(t->command, "ram") && answer_is_ok(answer)) {
         json_object_set_new(answer, "warning",
                             json_string("--ram has no effect, because every node keeps its data on disk"));
     }
@@ -445,7 +434,6 @@ json_t *local_verbs_run(struct target *t)
         {"shutdown", shut_down},
         {"wait", wait_for_process},
         {"join_cluster", join_cluster},
-        {"rebalance", rebalance},
         {"rolling_restart", rolling_restart_run},
         {"recover_standby", recover_standby},
         {"promote_standby", promote_standby},
