@@ -47,7 +47,7 @@ enum connection_cause {
     CAUSE_TIMEOUT,     // The time given to connection_set_timeout has passed.
     CAUSE_REFUSED,     // The delay of connection_refuse has passed, so the refusal may be sent.
     CAUSE_SILENT,      // The peer has missed its heartbeats.
-    CAUSE_UNREAD,      // Its input is paused, and it has read nothing for CONNECTION_STALL_MS.
+    CAUSE_UNREAD,      // It has PAUSE_OUTPUT, and has read nothing for CONNECTION_STALL_MS.
     CAUSE_STUCK,       // It has read next to nothing for that long, and others need the memory.
     CAUSE_WITHHELD,    // It has taken no withheld delivery for that long, and others need the memory.
     CAUSE_UNFINISHED,  // Its messages have hardly grown or kept the turn for that long (partial.c).
@@ -349,8 +349,7 @@ void connection_want_memory(struct connection *c);
 // ---- time, and the end ----
 
 // A heartbeat is sent after `heartbeat_ms` without output, and CAUSE_SILENT comes after `silence_ms` without
-// input. While the socket is not read, only output that is full and does not move counts as silence. 0 is
-// never.
+// input. Time in which the socket is not read does not count as silence. 0 is never.
 void connection_set_heartbeats(struct connection *c, uint32_t heartbeat_ms, uint32_t silence_ms);
 // The one deadline of a handshake or of closing. It replaces the one before, and ends in CAUSE_TIMEOUT.
 void connection_set_timeout(struct connection *c, uint32_t ms);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Heartbeats, the timeout, and the check of every second.
 //
-// While we do not read a socket, the peer's heartbeats and even its close cannot reach us. Two things stand
-// in for them. If output is stuck, its progress shows whether the peer is alive. If none is waiting, a
-// heartbeat is written, which makes a closed socket answer with a reset.
+// While we do not read a socket, the peer's heartbeats and even its close cannot reach us. Output that stands
+// still proves nothing then, because a peer that is stuck in a write may stop reading too. So such a peer is
+// never taken for dead. If no output waits, a heartbeat is written, which a closed socket answers with a reset.
 //
 // The deadlines of slow peers count checks, so time in which the worker stood still is not held against a
 // peer. An idle connection has no check.
@@ -38,7 +38,7 @@ void connection_note_heard(struct connection *c, uint64_t now_ns)
 void connection_note_read(struct connection *c, uint64_t now_ns)
 {
     c->unread_checks = CONNECTION_MOVED;
-    if (!c->is_reading || (c->is_limited && c->is_full)) {
+    if (c->is_limited && c->is_full) {
         connection_note_heard(c, now_ns);  // It may be the only sign of life that can reach us.
     }
 }
@@ -125,15 +125,13 @@ static uint64_t suspect_ns(const struct connection *c)
 
 static uint64_t silent_at(const struct connection *c)
 {
-    const bool is_stuck = c->is_full && connection_output_waiting(c) > 0 && !(c->pauses & PAUSE_RATE);
-    const bool would_be_heard = c->is_reading || is_stuck;
-    if (c->silence_ms == 0 || c->state != CONNECTION_OPEN || c->peer != PEER_PRESENT || !would_be_heard) {
+    if (c->silence_ms == 0 || c->state != CONNECTION_OPEN || c->peer != PEER_PRESENT || !c->is_reading) {
         return UINT64_MAX;
     }
     if (c->suspect_until != UINT64_MAX) {
         return c->suspect_until;
     }
-    const uint32_t silence_ms = c->is_limited && !is_stuck ? connection_limited_silence_ms(c) : c->silence_ms;
+    const uint32_t silence_ms = c->is_limited ? connection_limited_silence_ms(c) : c->silence_ms;
     return c->heard_at + silence_ms * NS_PER_MS - suspect_ns(c);
 }
 
@@ -186,7 +184,8 @@ static void check_paused(struct connection *c, uint64_t now_ns)
     if (!is_paused(c)) {
         return;
     }
-    if (connection_output_waiting(c) == 0 || (c->pauses & PAUSES_OF_LIMITS)) {
+    // Only a pause that the peer has caused, and that only the peer can end, is held against it.
+    if (!(c->pauses & PAUSE_OUTPUT) || (c->pauses & PAUSES_OF_LIMITS)) {
         c->unread_checks = 0;
     } else if (++c->unread_checks >= CONNECTION_STALL_CHECKS) {
         connection_end_for(c, CAUSE_UNREAD);

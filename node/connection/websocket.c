@@ -133,7 +133,7 @@ static void set_outer_reading(void *socket, bool is_on)
     client_socket_set_reading(socket, is_on);
 }
 
-// A client that an alarm or a quota holds need not read, and the outer connection must know that too.
+// The outer connection has the socket, so it must probe a client that an alarm or a quota holds (limited.c).
 static void follow_alarm(struct websocket *w)
 {
     const bool is_held = (w->inner->pauses & PAUSES_OF_LIMITS) != 0;

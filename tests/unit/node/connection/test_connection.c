@@ -4,7 +4,7 @@
 #include "node/base/minmax.h"
 #include "node/base/reader.h"
 #include "node/base/units.h"
-#include "node/connection/connection.h"
+#include "node/connection/parts.h"
 #include "tests/unit/node/connection/no_session.h"
 #include "tests/unit/suite.h"
 
@@ -545,17 +545,16 @@ START_TEST(the_reserve_is_only_for_a_peer_that_has_had_its_earlier_output)
 }
 END_TEST
 
-START_TEST(a_paused_peer_that_only_empties_the_kernel_is_neither_stuck_nor_silent)
+START_TEST(a_paused_peer_that_only_empties_the_kernel_counts_as_reading)
 {
-    connection_set_heartbeats(&a->conn, 0, 10000);
-    connection_pause(&a->conn, PAUSE_FLOW, true);
-    put(a, sizeof(filler), true);
+    put(a, sizeof(filler), false);
+    ck_assert(!a->is_reading);
     for (a->unsent = 2000000; a->unsent > 100000; a->unsent -= 100000) {
         pass_ms(5000);
     }
     ck_assert(!a->is_closed);
-    pass_ms(12000);
-    ck_assert_int_eq(a->cause, CAUSE_SILENT);
+    pass_ms(32000);
+    ck_assert_int_eq(a->cause, CAUSE_UNREAD);
 }
 END_TEST
 
@@ -601,18 +600,21 @@ START_TEST(silence_closes_in_order_unless_output_waits)
 }
 END_TEST
 
-START_TEST(a_peer_that_is_not_read_is_silent_only_if_its_full_output_stands_still)
+// A peer that is stuck in a write may not read either.
+static const enum connection_pause NODES_PAUSES[] = {PAUSE_PARTIAL, PAUSE_HELD,  PAUSE_ALARM, PAUSE_LOGIN,
+                                                     PAUSE_FLOW,    PAUSE_QUOTA, PAUSE_RATE,  PAUSE_STOPPED_QUEUE};
+
+START_TEST(a_peer_that_is_not_read_is_never_taken_for_dead)
 {
     connection_set_heartbeats(&a->conn, 0, 5000);
-    connection_pause(&a->conn, PAUSE_FLOW, true);
-    pass_ms(20000);
+    connection_set_pause(&a->conn, NODES_PAUSES[_i], true);
     put(a, 2 * (size_t)a->conn.window, true);
-    for (int i = 0; i < 3; i++) {
-        connection_output_taken(&a->conn, 1);
-        pass_ms(4900);
-    }
+    pass_ms(120000);
+    ck_assert(!a->is_reading && !a->is_closed);
+    connection_set_pause(&a->conn, NODES_PAUSES[_i], false);
+    pass_ms(4900);
     ck_assert(!a->is_closed);
-    pass_ms(100);
+    pass_ms(2000);
     ck_assert_int_eq(a->cause, CAUSE_SILENT);
 }
 END_TEST
@@ -751,10 +753,11 @@ int main(void)
     tcase_add_test(t, those_that_are_stuck_are_closed_for_one_that_is_starved);
     tcase_add_test(t, a_reader_that_makes_progress_is_not_stuck);
     tcase_add_test(t, the_reserve_is_only_for_a_peer_that_has_had_its_earlier_output);
-    tcase_add_test(t, a_paused_peer_that_only_empties_the_kernel_is_neither_stuck_nor_silent);
+    tcase_add_test(t, a_paused_peer_that_only_empties_the_kernel_counts_as_reading);
     tcase_add_test(t, a_small_transaction_goes_on_when_others_have_used_up_the_share);
     tcase_add_loop_test(t, silence_closes_in_order_unless_output_waits, 0, 2);
-    tcase_add_test(t, a_peer_that_is_not_read_is_silent_only_if_its_full_output_stands_still);
+    tcase_add_loop_test(t, a_peer_that_is_not_read_is_never_taken_for_dead, 0,
+                        sizeof(NODES_PAUSES) / sizeof(NODES_PAUSES[0]));
     tcase_add_test(t, a_peer_that_is_not_read_is_probed_if_its_leaving_would_matter);
     tcase_add_loop_test(t, frames_that_wait_are_handled_after_a_hangup, 0, 2);
     tcase_add_test(t, the_wait_after_a_hangup_is_as_long_as_the_protocol_says);
