@@ -200,6 +200,7 @@ struct node_config {
     char *consumer_timeout_response;        // Or NULL.
     uint32_t consumer_timeout_ms;           // Or CONFIG_UNLIMITED.
     uint32_t consumer_disconnected_timeout_ms;
+    uint32_t stopped_queue_wait_ms;  // Or CONFIG_UNLIMITED.
     uint32_t quorum_initial_size;
     bool is_leader_balanced;
     bool is_redeclare_relaxed;

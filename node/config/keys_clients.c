@@ -161,6 +161,9 @@ const struct config_key config_queue_keys[] = {
      "vhost's compatibility decides."},
     {"consumer_disconnected_timeout", KEY_CAPPED(consumer_disconnected_timeout_ms, 0, 86400000), "60000",
      "The time in ms after which messages held by consumers on an unreachable node return."},
+    {"warren.stopped_queue_wait", KEY_LIMIT(stopped_queue_wait_ms, 0), "10000",
+     "The time in ms after a queue's node has stopped, during which this node's workers without confirms and "
+     "its MQTT 3.1.1 publishers wait for that queue. With `infinity` they wait until it is back or deleted."},
     {"queue_leader_locator", KEY_CALL(set_leader_locator, "client-local or balanced"), "client-local",
      "Where the leader of a new queue is placed. Also named `queue_master_locator`."},
     {"quorum_queue.initial_cluster_size", KEY_U32(quorum_initial_size, 1, LIMIT_VOTERS), "3",

@@ -151,6 +151,9 @@ void connection_check_limited(struct connection *c, uint64_t now_ns)
     if (!c->is_limited) {
         c->limited_checks = 0;
         probe(c, false);
+        if (c->session && c->state == CONNECTION_OPEN && c->peer == PEER_PRESENT) {
+            c->session->has_awaited_queue = false;
+        }
         if (connection_limited_silence_ms(c) > c->silence_ms) {
             connection_note_heard(c, now_ns);  // The shorter timeout starts now.
         }

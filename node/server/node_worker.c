@@ -11,6 +11,7 @@
 #include "node/base/series.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
+#include "node/base/units.h"
 #include "node/broker/policies/compatibility.h"
 #include "node/broker/held_replicas.h"
 #include "node/broker/policies/message_limit.h"
@@ -207,6 +208,9 @@ static void make_sessions(struct node_worker *w)
         .gate = metastore_gate(w->node->cluster.metastore, w->number),
         .quotas = w->node->quotas,
         .channels_max = config->channels_per_node_max == CONFIG_UNLIMITED ? -1 : (int64_t)config->channels_per_node_max,
+        .stopped_queue_wait_ns = config->stopped_queue_wait_ms == CONFIG_UNLIMITED
+                                     ? UINT64_MAX
+                                     : config->stopped_queue_wait_ms * NS_PER_MS,
         .login = login_config_of(config),
         .auth_node = w->node->auth,
         .timestamp = stamp_of(config, "message_interceptors.incoming.set_header_timestamp.overwrite",

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Each worker remembers which incarnation of each node has announced its stop (absent_node.h).
 #include "node/session/absent_node.h"
-#include "node/base/feature.h"
 #include "node/broker/nodes.h"
 #include "node/broker/queues.h"
+#include "node/queue/queue_slow.h"
 #include "node/session/service.h"
 
 bool absent_node_is_expected(struct session *session, struct span queue)
@@ -66,9 +66,19 @@ bool absent_node_is_any_stopped(struct session_service *s)
     return !s->are_all_nodes_back;
 }
 
-bool absent_node_takes_queue(struct session_service *s, const struct broker_queue *q)
+// The time counts from when the node was heard last. The shutdown before that has deadlines of its own.
+static bool is_overdue(struct session_service *s, uint32_t node_id)
 {
-    uint32_t voters = 0, stopped = 0, down = 0;
+    struct queue_service *queues = s->config.queues;
+    const uint64_t gone_ns = queue_node_incarnation(queues, node_id) == 0
+                                 ? clock_mono_ns(s->config.clock) - s->stops.started_at
+                                 : queue_node_suspected_ns(queues, node_id);
+    return gone_ns >= s->config.stopped_queue_wait_ns;
+}
+
+enum queue_absence absent_node_queue_absence(struct session_service *s, const struct broker_queue *q)
+{
+    uint32_t voters = 0, stopped = 0, overdue = 0, down = 0;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         const struct member *m = &q->target->members[i];
         if (!m->is_voter) {
@@ -77,11 +87,15 @@ bool absent_node_takes_queue(struct session_service *s, const struct broker_queu
         voters++;
         if (is_stopped(s, m->node_id)) {
             stopped++;
+            overdue += is_overdue(s, m->node_id);
         } else if (queue_node_is_down(s->config.queues, m->node_id)) {
             down++;
         }
     }
-    return stopped > 0 && 2 * (stopped + down) >= voters;
+    if (stopped == 0 || 2 * (stopped + down) < voters) {
+        return QUEUE_NOT_STOPPED;
+    }
+    return overdue < stopped ? QUEUE_STOPPED_LATELY : QUEUE_STOPPED_FOR_LONG;
 }
 
 static void send_notice(struct session_service *s, uint32_t node, uint32_t worker, uint32_t stopping_node,
@@ -106,9 +120,7 @@ static void tell_node(void *ctx, const struct broker_node *n)
 void absent_node_announce_stop(struct session_service *s)
 {
     s->stops.has_announced = true;
-    if (feature_is_enabled(FEATURE_STOP_NOTICES, session_service_level(s))) {
-        broker_node_each(s->config.broker, tell_node, s);
-    }
+    broker_node_each(s->config.broker, tell_node, s);
 }
 
 bool absent_node_has_announced(const struct session_service *s)
@@ -134,7 +146,7 @@ static void check_session_lane(void *ctx, const struct broker_node *n)
 bool absent_node_is_announcing(struct session_service *s)
 {
     struct lane_search search = {.own = &s->config.cluster};
-    if (s->stops.has_announced && feature_is_enabled(FEATURE_STOP_NOTICES, session_service_level(s))) {
+    if (s->stops.has_announced) {
         broker_node_each(s->config.broker, check_session_lane, &search);
     }
     return search.is_missing;
@@ -144,7 +156,7 @@ void absent_node_note_connection(struct session_service *s, uint32_t node_id)
 {
     const struct session_cluster *own = &s->config.cluster;
     map_put(&s->stops.connected, node_id, s);
-    if (s->stops.has_announced && feature_is_enabled(FEATURE_STOP_NOTICES, session_service_level(s))) {
+    if (s->stops.has_announced) {
         send_notice(s, node_id, 0, own->node_id, own->incarnation);
     }
 }

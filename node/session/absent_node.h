@@ -22,6 +22,11 @@ void absent_node_note_stop(struct session_service *s, uint32_t node_id, uint64_t
 // Whether a node has announced its stop and has not started since, or has been down since this one started.
 bool absent_node_is_any_stopped(struct session_service *s);
 // Whether the queue is unavailable because of such nodes, or is about to be.
-bool absent_node_takes_queue(struct session_service *s, const struct broker_queue *q);
+enum queue_absence {
+    QUEUE_NOT_STOPPED,
+    QUEUE_STOPPED_LATELY,    // One of those nodes has been gone for less than `stopped_queue_wait_ns`.
+    QUEUE_STOPPED_FOR_LONG,  // Nobody waits for it any more.
+};
+enum queue_absence absent_node_queue_absence(struct session_service *s, const struct broker_queue *q);
 // The courier's packet NODE_STOPPING.
 void absent_node_receive(struct session_service *s, const Cluster__CourierHead *head);

@@ -28,7 +28,7 @@ struct session_service *session_service_create(const struct session_service_conf
     replies_init(&s->replies);
     unproven_init(&s->unproven);
     admissions_init(&s->admissions);
-    stops_init(&s->stops);
+    stops_init(&s->stops, clock_mono_ns(config->clock));
     stopped_queues_init(&s->stopped_queues);
     list_init(&s->sessions);
     map_init_u64(&s->by_id);

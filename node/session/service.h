@@ -43,6 +43,7 @@ struct stops {
     struct map marks;          // By node id, what its shutdown waits for.
     struct map connected;      // The nodes to which the session lane has connected since they last ended.
     struct map ended_unheard;  // By node id, the incarnation that ended before it could have told of a stop.
+    uint64_t started_at;       // A node that was never heard counts as gone since then.
     bool is_leaving;           // See session_service_set_leaving.
     bool has_announced;        // This worker has told the other nodes of our own stop.
 };
@@ -129,7 +130,7 @@ void admissions_turn(struct session_service *s, uint64_t now_ns);
 uint64_t admissions_next(const struct admissions *all);
 
 // stop.c
-void stops_init(struct stops *all);
+void stops_init(struct stops *all, uint64_t now_ns);
 void stops_deinit(struct stops *all);
 void stops_turn(struct session_service *s, uint64_t now_ns);
 uint64_t stops_next(const struct stops *all);

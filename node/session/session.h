@@ -71,6 +71,7 @@ struct session_service_config {
     struct session_cluster cluster;
     struct session_quotas *quotas;
     int64_t channels_max;  // Of the node; negative: no limit.
+    uint64_t stopped_queue_wait_ns;  // From the end of a stopped node (stopped_queues.h). May be UINT64_MAX.
     struct login_config login;
     struct auth_node *auth_node;  // This and the next are as in struct auth_config.
     const struct auth_backend *const *auth_backends;
@@ -225,6 +226,7 @@ struct session {
     bool is_standby;             // It is a standby's link (standby_port.h), which may enter a closed vhost.
     bool may_own_queues;         // It has declared an exclusive queue since topology_release.
     bool has_unchecked_answers;  // A claim of it was not kept (unproven.h).
+    bool has_awaited_queue;      // From `awaited_queue` until the input that waited with it is handled.
     bool is_closing;             // protocol->close was called.
     bool has_expired;            // That was because the credentials expired.
     bool is_halted;              // It is stopping, and not even the frames that were read may be handled.

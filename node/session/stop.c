@@ -85,7 +85,8 @@ bool session_is_leaving(const struct session *session)
 
 enum queue_end session_end_cause(const struct session *session, enum queue_end cause)
 {
-    const bool is_stopped = session && session->stop != SESSION_NOT_STOPPED;
+    // A client that gives up while it waits for a stopped queue does so because of that stop too.
+    const bool is_stopped = session && (session->stop != SESSION_NOT_STOPPED || session->has_awaited_queue);
     return is_stopped && cause == QUEUE_END_DISCONNECTED ? QUEUE_END_PLANNED_STOP : cause;
 }
 
@@ -142,9 +143,9 @@ void stops_check_handovers(struct session_service *s)
 
 // ---- the turn ----
 
-void stops_init(struct stops *all)
+void stops_init(struct stops *all, uint64_t now_ns)
 {
-    *all = (struct stops){0};
+    *all = (struct stops){.started_at = now_ns};
     list_init(&all->sessions);
     list_init(&all->handovers);
     list_init(&all->publishers);

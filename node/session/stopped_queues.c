@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Waiting for a stopped queue, and counting the copies that unavailable queues miss (stopped_queues.h).
 //
-// A wait is polled, because many things can end it: the node's return, the queue's deletion, or a change of
-// its members.
+// A wait is polled, because many things can end it: the node's return, the queue's deletion, a change of its
+// members, or the time since the stop.
 #include "node/session/stopped_queues.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
@@ -58,6 +58,7 @@ static void begin_wait(struct session *session, const struct broker_queue *q, vo
              SPAN_TEXT(shown));
     list_add_tail(&session->service->stopped_queues.waits, &w->link);
     session->awaited_queue = w;
+    session->has_awaited_queue = true;
     if (session->admission) {
         admission_cancel(session->admission);  // Others get the turn that it may have had at a rate.
     }
@@ -79,9 +80,10 @@ __attribute__((noinline)) static enum stopped_verdict judge(const struct publish
     uint32_t stopped = 0;
     for (uint32_t i = 0; v && i < route->count; i++) {
         const struct broker_queue *q = broker_queue_find(v, route->queues[i]->name);
-        if (q && absent_node_takes_queue(s, q)) {
-            stopped++;
-            keeper = !keeper && would_keep(q, m->is_persistent) ? q : keeper;
+        const enum queue_absence absence = q ? absent_node_queue_absence(s, q) : QUEUE_NOT_STOPPED;
+        stopped += absence != QUEUE_NOT_STOPPED;
+        if (!keeper && absence == QUEUE_STOPPED_LATELY && would_keep(q, m->is_persistent)) {
+            keeper = q;
         }
     }
     if (stopped == 0 || !session->protocol->holds_deliveries(session)) {
@@ -111,7 +113,7 @@ bool session_await_stopped_queue(struct session *session, const struct publisher
     struct broker_vhost *v = session_vhost(session);
     for (uint32_t i = 0; v && i < route->count && !session->awaited_queue; i++) {
         const struct broker_queue *q = broker_queue_find(v, route->queues[i]->name);
-        if (q && queue_only_node(q->target) != 0 && absent_node_takes_queue(s, q)) {
+        if (q && queue_only_node(q->target) != 0 && absent_node_queue_absence(s, q) == QUEUE_STOPPED_LATELY) {
             begin_wait(session, q, resume, ctx);
         }
     }
@@ -139,7 +141,7 @@ static bool is_over(const struct awaited_queue *w)
 {
     struct broker_vhost *v = session_vhost(w->session);
     const struct broker_queue *q = v ? broker_queue_find(v, w->name) : NULL;
-    return w->is_cancelled || !q || !absent_node_takes_queue(w->session->service, q);
+    return w->is_cancelled || !q || absent_node_queue_absence(w->session->service, q) != QUEUE_STOPPED_LATELY;
 }
 
 static void check_waits(struct stopped_queues *all, uint64_t now_ns)
@@ -167,7 +169,8 @@ static bool was_unavailable(struct session_service *s, const struct broker_queue
         return true;
     }
     uint64_t incarnation;
-    return broker_queue_absent_node(s->config.broker, q, &incarnation) != 0 || absent_node_takes_queue(s, q);
+    return broker_queue_absent_node(s->config.broker, q, &incarnation) != 0 ||
+           absent_node_queue_absence(s, q) != QUEUE_NOT_STOPPED;
 }
 
 void stopped_queues_note_refusal(const struct publisher *p, const struct publisher_queue *pq)

@@ -4,7 +4,8 @@
 // A client that holds deliveries could acknowledge a job whose result is dropped. So its session waits if the
 // message has nowhere else to go, and its protocol handles no further frame meanwhile. Any other message goes
 // on, and the copies that unavailable queues miss are counted and logged. An older MQTT client, which
-// cannot be told of a refusal, waits in the same way.
+// cannot be told of a refusal, waits in the same way. All waits for a queue end at a fixed time after its
+// node has stopped (decision 58), and a client that leaves meanwhile has failed none of its deliveries.
 //
 // Thread: the worker's. No callback runs inside a call, except in the turn.
 #pragma once
@@ -23,8 +24,8 @@ struct awaited_queue {
 };
 
 // For a client that can be told of a refusal only by closing its connection. Returns true if a queue of the
-// route would refuse the message because its node is stopped. The session then waits for that queue, and
-// `resume` is called when the message may be routed again.
+// route would refuse the message because its node was stopped lately. The session then waits for that queue,
+// and `resume` is called when the message may be routed again.
 MUST_USE bool session_await_stopped_queue(struct session *session, const struct publisher_route *route,
                                           void (*resume)(void *ctx), void *ctx);
 // The message that waits has been dropped. The wait ends at the turn. It does nothing if there is none.

@@ -12,7 +12,8 @@ LASTING = {"clean": False, "session_expiry": 600}
 
 @pytest.fixture(scope="module")
 def cluster():
-    conf = "queue_leader_locator = client-local\n"
+    # A slow machine may need more than ten seconds to start a node. test_stopped_queues.c tests that bound.
+    conf = "queue_leader_locator = client-local\nwarren.stopped_queue_wait = infinity\n"
     with Cluster(3, conf, env={"WARREN_PROTOCOLS": "mqtt"}) as running:
         yield running
 

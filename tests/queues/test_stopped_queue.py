@@ -15,7 +15,8 @@ JOBS = 20
 # A route of more than eight queues uses the sessions that a worker thread's publishers share.
 @pytest.mark.parametrize("others", [0, 8])
 def test_a_worker_passes_a_stopped_subscriber_and_waits_for_its_only_queue(others):
-    with Cluster(3, conf="queue_leader_locator = client-local") as cluster:
+    # test_stopped_queues.c tests the bound of the wait, on the simulated clock.
+    with Cluster(3, conf="queue_leader_locator = client-local\nwarren.stopped_queue_wait = infinity") as cluster:
         for node, queue in (("n1", "jobs"), ("n2", "running"), ("n3", "stopped")):
             cluster.declare(node, queue, {"x-queue-type": "classic"})
         connection, notices = cluster.connect("n1"), []
@@ -62,3 +63,20 @@ def test_a_worker_passes_a_stopped_subscriber_and_waits_for_its_only_queue(other
         wait_until(lambda: (count("jobs"), count("stopped")) == (0, 1))
         assert Scrape(port).total("warren_missed_copies_total") == JOBS
         connection.close()
+
+
+@pytest.mark.long
+def test_a_worker_goes_on_while_the_node_stays_stopped():
+    with Cluster(3, conf="queue_leader_locator = client-local") as cluster:
+        for node, queue in (("n1", "jobs"), ("n3", "stopped")):
+            cluster.declare(node, queue, {"x-queue-type": "classic"})
+        with cluster.connect("n1") as connection:
+            channel = connection.channel()
+            channel.basic_publish("", "jobs", b"job", PERSISTENT)
+            tag = wait_until(lambda: channel.basic_get("jobs")[0]).delivery_tag
+            cluster.do("stop", "n3")
+            channel.basic_publish("", "stopped", b"result", PERSISTENT)
+            channel.basic_ack(tag)
+            wait_until(lambda: cluster.queue_row("n1", "jobs", "messages")["messages"] == 0, "the job's end")
+            port = cluster.port("n1", "prometheus")
+            wait_until(lambda: Scrape(port).total("warren_missed_copies_total") == 1)

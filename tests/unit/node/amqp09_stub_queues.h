@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The queues of amqp09_stub.h, and what a test makes them do.
 #pragma once
+#include "node/queue/queue_slow.h"
 #include "tests/unit/node/amqp09_stub.h"
 
 // ---- queue.h ------------------------------------------------------------------------------------
@@ -271,6 +272,12 @@ bool queue_service_has_passed_barrier(const struct queue_service *q)
 }
 
 uint64_t queue_node_incarnation(struct queue_service *q, uint32_t node_id)
+{
+    (void)q, (void)node_id;
+    return 0;
+}
+
+uint64_t queue_node_suspected_ns(struct queue_service *q, uint32_t node_id)
 {
     (void)q, (void)node_id;
     return 0;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
-// A worker without confirms waits for a stopped queue only if its result has nowhere else to go, and is never
-// disconnected for it (docs/start/guarantees.md, "While a queue's node is stopped").
+// A worker without confirms waits for a stopped queue only if its result has nowhere else to go, and only for
+// ten seconds. It is never disconnected for it (docs/start/guarantees.md, "While a queue's node is stopped").
 #include "tests/sim/pipelines/pipeline.h"
 #include "tests/unit/node/standby/sites_fixture.h"
 #include "tests/unit/parts.h"
@@ -16,16 +16,30 @@ static void place(const char *queue, uint32_t node)
     RUN(1, "move_queue", queue, world_node_name(fixture.world, node));
 }
 
-static void begin(unsigned extras)
+static const char CLASSIC[] = "{\"x-queue-type\": \"classic\"}";
+
+static void begin_with(const char *config, const char *jobs, unsigned extras)
 {
-    const char *classic = "{\"x-queue-type\": \"classic\"}";
-    fixture_begin(3, NULL);
-    ck_assert_msg(ask(1, pipeline_declaration(classic, classic, extras)), "%s", last_answer());
-    place("jobs", WORKER_NODE);
+    fixture_begin(3, config);
+    ck_assert_msg(ask(1, pipeline_declaration(jobs, CLASSIC, extras)), "%s", last_answer());
+    if (jobs == CLASSIC) {
+        place("jobs", WORKER_NODE);
+    }
     place("results", RESULTS_NODE);
     if (extras & PIPELINE_COPIES) {
         place("copies", COPIES_NODE);
     }
+}
+
+static void begin(unsigned extras)
+{
+    begin_with(NULL, CLASSIC, extras);
+}
+
+// For the tests of what happens during a wait.
+static void begin_without_bound(unsigned extras)
+{
+    begin_with("warren.stopped_queue_wait = infinity", CLASSIC, extras);
 }
 
 static const struct pipeline_application *start_worker(int kind)
@@ -61,7 +75,8 @@ static void stop_and_move(uint32_t node, const char *queue, uint32_t to)
 
 static bool is_blocked(void)
 {
-    RUN(WORKER_NODE, "list_connections", "state");
+    TRY_RUN(WORKER_NODE, "list_connections", "state");  // It fails if it misses a node that may be running.
+    ck_assert_msg(json_object_get(answer, "rows"), "%s", last_answer());
     return strstr(last_answer(), "\"blocked\"") != NULL;
 }
 
@@ -132,7 +147,7 @@ END_TEST
 // The stop is longer than any of a connection's deadlines.
 START_TEST(a_worker_waits_for_the_only_queue_of_its_results)
 {
-    begin(0);
+    begin_without_bound(0);
     const struct pipeline_application *worker = start_worker(_i);
     stop(RESULTS_NODE, 70);
     wait_ms(3000);
@@ -154,7 +169,7 @@ END_TEST
 
 START_TEST(a_result_that_has_waited_arrives_although_its_queue_is_being_moved)
 {
-    begin(0);
+    begin_without_bound(0);
     start_worker(_i);
     stop_and_move(RESULTS_NODE, "results", COPIES_NODE);
     pipeline.is_feeding = false;
@@ -182,7 +197,7 @@ END_TEST
 
 START_TEST(an_older_mqtt_publisher_waits_for_a_stopped_queue_that_is_being_moved)
 {
-    begin(0);
+    begin_without_bound(0);
     place("jobs", RESULTS_NODE);
     pipeline = (struct pipeline){.world = fixture.world, .tick_ns = 50 * SIM_MS, .is_feeding = true};
     const struct pipeline_application *feeder =
@@ -208,7 +223,7 @@ END_TEST
 // Earlier copies are outstanding at the queue that returns first, and it is the only one to get the result.
 START_TEST(a_result_that_has_waited_for_two_queues_arrives_in_the_one_that_is_being_moved)
 {
-    begin(PIPELINE_COPIES);
+    begin_without_bound(PIPELINE_COPIES);
     start_worker(_i);
     stop_and_move(COPIES_NODE, "copies", WORKER_NODE);
     AWAIT(!world_node_is_up(fixture.world, COPIES_NODE));
@@ -227,7 +242,7 @@ END_TEST
 
 START_TEST(the_wait_ends_when_the_queue_is_deleted)
 {
-    begin(0);
+    begin_without_bound(0);
     const struct pipeline_application *worker = start_worker(_i);
     stop(RESULTS_NODE, 600);
     AWAIT(is_blocked());
@@ -243,7 +258,7 @@ enum { BY_RESTART, BY_DRAIN, BY_OPERATOR, BY_HANGUP, ENDS };
 
 START_TEST(the_jobs_of_a_waiting_worker_return_when_its_connection_ends)
 {
-    begin(0);
+    begin_without_bound(0);
     start_worker(_i % WORKERS);
     stop(RESULTS_NODE, 100);
     AWAIT(is_blocked());
@@ -277,7 +292,7 @@ START_TEST(a_rolling_restart_loses_no_result_and_repeats_little)
     begin(0);
     start_worker(_i);
     for (uint32_t node = 3; node >= 1; node--) {
-        stop(node, 4);
+        stop(node, 9);
         AWAIT(TRY_RUN(node, "check_ready"));
     }
     await_all_jobs();
@@ -287,6 +302,98 @@ START_TEST(a_rolling_restart_loses_no_result_and_repeats_little)
     buf_deinit(&why);
     ck_assert_uint_eq(pipeline_find_repeated_job(&pipeline), 0);
     end();
+}
+END_TEST
+
+// ---- the end of the wait ----
+
+static bool are_all_nodes_running(void)
+{
+    RUN(WORKER_NODE, "cluster_status");
+    return json_array_size(json_object_get(json_object_get(answer, "object"), "running_nodes")) == 3;
+}
+
+// A shutdown that takes its time does not shorten the wait.
+START_TEST(a_worker_goes_on_ten_seconds_after_the_stop)
+{
+    begin(0);
+    const struct pipeline_application *worker = start_worker(_i);
+    world_slow_disk(fixture.world, RESULTS_NODE, 600 * SIM_MS, 20 * SIM_S);
+    ck_assert(world_inject(fixture.world, WORLD_RESTART, RESULTS_NODE, 0, 600 * SIM_S));
+    AWAIT(!are_all_nodes_running());
+    const uint64_t stopped_at = now_ms();
+    wait_ms(9000);
+    ck_assert(is_blocked());
+    ck_assert_int_eq(missed_copies(), 0);
+    ck_assert_uint_lt(now_ms(), stopped_at + 10500);
+    wait_ms(stopped_at + 10500 - now_ms());
+    ck_assert(!is_blocked());
+    await_all_jobs();
+    expect_undisturbed(worker);
+    ck_assert_int_gt(missed_copies(), 0);
+    end();
+}
+END_TEST
+
+// Its library repeats the message on each new connection, until the queue is back.
+START_TEST(an_older_mqtt_publisher_is_closed_without_an_acknowledgement_after_ten_seconds)
+{
+    begin(0);
+    place("jobs", RESULTS_NODE);
+    pipeline = (struct pipeline){.world = fixture.world, .tick_ns = 50 * SIM_MS};
+    const struct pipeline_application *feeder =
+        pipeline_add(&pipeline, PIPELINE_FEEDER, DEFAULT_MQTT, WORKER_NODE);
+    pipeline_start(&pipeline);
+    wait_ms(1000);
+    stop(RESULTS_NODE, 20);
+    pipeline.is_feeding = true;
+    wait_ms(9000);
+    ck_assert_uint_eq(feeder->connects, 1);
+    wait_ms(3000);
+    pipeline.is_feeding = false;
+    ck_assert_uint_gt(feeder->connects, 1);
+    for (uint32_t job = 1; job <= pipeline.jobs; job++) {
+        ck_assert(!pipeline.is_confirmed[job]);
+    }
+    AWAIT(pipeline.is_confirmed[pipeline.jobs]);
+    AWAIT(figure(WORKER_NODE, "jobs", "messages") >= pipeline.jobs);
+    end();
+}
+END_TEST
+
+// One failure sends a job to the queue "failed".
+static void begin_with_delivery_limit(void)
+{
+    begin_with(NULL,
+               "{\"x-queue-type\": \"quorum\", \"x-delivery-limit\": 0, \"x-dead-letter-exchange\": \"\", "
+               "\"x-dead-letter-routing-key\": \"failed\"}",
+               0);
+    amqp09_declare(peer_open(DIALECT_AMQP09, 0), "failed", "quorum", 0);
+}
+
+// The last of these comes so late that some protocols act on it only after the wait.
+enum { CLOSED_BY_OPERATOR, CLOSED_BY_CLIENT, CLOSED_AT_THE_LAST_MOMENT, CLOSES };
+
+START_TEST(a_close_during_the_wait_is_no_failure_of_the_jobs)
+{
+    begin_with_delivery_limit();
+    start_worker(_i % WORKERS);
+    const int how = _i / WORKERS;
+    stop(RESULTS_NODE, 8);
+    wait_ms(how == CLOSED_AT_THE_LAST_MOMENT ? 7000 : 1000);
+    ck_assert(is_blocked());
+    pipeline.is_feeding = false;
+    wait_ms(200);
+    pipeline.applications[1].rests_until = UINT64_MAX;
+    if (how == CLOSED_BY_OPERATOR) {
+        RUN(WORKER_NODE, "close_all_connections", "a test");
+    }
+    pipeline_end(&pipeline);
+    wait_ms(15000);
+    ck_assert_int_eq(figure(WORKER_NODE, "failed", "messages"), 0);
+    ck_assert_int_ge(figure(WORKER_NODE, "jobs", "messages_ready") + figure(WORKER_NODE, "results", "messages"),
+                     pipeline.jobs);
+    fixture_end();
 }
 END_TEST
 
@@ -310,9 +417,82 @@ static void acknowledge(struct peer *p)
     peer_flush(p);
 }
 
+START_TEST(the_ten_seconds_count_from_the_stop_and_not_for_each_connection)
+{
+    begin(0);
+    struct peer *early = open_holder(), *late;
+    stop(RESULTS_NODE, 600);
+    wait_ms(7000);
+    amqp09_publish(early, "results", 100);
+    acknowledge(early);
+    ck_assert(is_blocked());
+    wait_ms(3500);
+    ck_assert_int_eq(figure(WORKER_NODE, "jobs", "messages"), 0);
+    peer_close(early);
+    late = open_holder();
+    amqp09_publish(late, "results", 100);
+    acknowledge(late);
+    ck_assert(!is_blocked());
+    ck_assert_int_eq(missed_copies(), 2);
+    fixture_end();
+}
+END_TEST
+
+// It cannot know when the other node was stopped.
+START_TEST(a_node_that_starts_during_the_stop_counts_from_its_own_start)
+{
+    begin(0);
+    stop(RESULTS_NODE, 600);
+    wait_ms(30000);
+    stop(WORKER_NODE, 1);
+    AWAIT(TRY_RUN(WORKER_NODE, "check_ready"));
+    struct peer *p = open_holder();
+    amqp09_publish(p, "results", 100);
+    acknowledge(p);
+    ck_assert(is_blocked());
+    wait_ms(10000);
+    ck_assert_int_eq(figure(WORKER_NODE, "jobs", "messages"), 0);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_close_counts_as_a_failure_again_after_the_wait)
+{
+    begin_with_delivery_limit();
+    struct peer *p = open_holder();
+    stop(RESULTS_NODE, 3);
+    amqp09_publish(p, "results", 100);
+    ck_assert(is_blocked());
+    wait_ms(8000);
+    ck_assert_int_eq(figure(WORKER_NODE, "jobs", "messages"), 1);
+    peer_close(p);
+    AWAIT(figure(WORKER_NODE, "failed", "messages") == 1);
+    fixture_end();
+}
+END_TEST
+
+// As the Java client does when its write blocks, it neither reads nor sends a heartbeat.
+START_TEST(a_waiting_worker_with_a_backlog_is_not_closed_for_missed_heartbeats)
+{
+    begin(0);
+    struct peer *feeder = peer_open(DIALECT_AMQP09, 0), *p = peer_open(DIALECT_AMQP09, 2);
+    amqp09_put_consume(p, "jobs");
+    peer_flush(p);
+    world_socket_set_reading(p->socket, false);
+    amqp09_publish(feeder, "jobs", 2000000);
+    stop(RESULTS_NODE, 8);
+    amqp09_publish(p, "results", 100);
+    wait_ms(7000);
+    ck_assert(is_blocked());
+    world_socket_set_reading(p->socket, true);
+    AWAIT(figure(WORKER_NODE, "results", "messages") == 1);
+    fixture_end();
+}
+END_TEST
+
 START_TEST(a_worker_waits_if_all_its_queues_are_stopped)
 {
-    begin(PIPELINE_COPIES);
+    begin_without_bound(PIPELINE_COPIES);
     place("copies", RESULTS_NODE);
     struct peer *p = open_holder();
     stop(RESULTS_NODE, 10);
@@ -327,7 +507,7 @@ END_TEST
 
 START_TEST(a_result_that_has_waited_arrives_in_a_moving_queue_that_its_channel_has_read)
 {
-    begin(0);
+    begin_without_bound(0);
     struct peer *p = open_holder();
     const struct span tag = span_str("reader");
     amqp_send_basic_consume(&p->out, 1,
@@ -350,7 +530,7 @@ END_TEST
 // The result is put aside behind a slow request of its channel, and the acknowledgement passes it.
 START_TEST(a_result_waits_although_its_acknowledgement_has_overtaken_it)
 {
-    begin(0);
+    begin_without_bound(0);
     struct peer *p = open_holder();
     stop(RESULTS_NODE, 20);
     world_slow_disk(fixture.world, COPIES_NODE, SIM_S, 3 * SIM_S);
@@ -366,7 +546,7 @@ END_TEST
 
 START_TEST(the_consumer_timeout_takes_the_jobs_of_a_waiting_worker_back)
 {
-    begin(0);
+    begin_without_bound(0);
     RUN(1, "delete_queue", "jobs");
     struct peer *admin = peer_open(DIALECT_AMQP09, 0);
     amqp09_declare(admin, "jobs", "quorum", 0);
@@ -476,6 +656,13 @@ int main(void)
     tcase_add_loop_test(quick, the_wait_ends_when_the_queue_is_deleted, 0, WORKERS);
     add_sweep(quick, rest, the_jobs_of_a_waiting_worker_return_when_its_connection_ends, WORKERS * ENDS, 5);
     tcase_add_loop_test(quick, a_rolling_restart_loses_no_result_and_repeats_little, 0, WORKERS);
+    tcase_add_loop_test(quick, a_worker_goes_on_ten_seconds_after_the_stop, 0, WORKERS);
+    tcase_add_test(quick, an_older_mqtt_publisher_is_closed_without_an_acknowledgement_after_ten_seconds);
+    add_sweep(quick, rest, a_close_during_the_wait_is_no_failure_of_the_jobs, WORKERS * CLOSES, 5);
+    tcase_add_test(quick, the_ten_seconds_count_from_the_stop_and_not_for_each_connection);
+    tcase_add_test(quick, a_node_that_starts_during_the_stop_counts_from_its_own_start);
+    tcase_add_test(quick, a_close_counts_as_a_failure_again_after_the_wait);
+    tcase_add_test(quick, a_waiting_worker_with_a_backlog_is_not_closed_for_missed_heartbeats);
     tcase_add_test(quick, a_worker_waits_if_all_its_queues_are_stopped);
     tcase_add_test(quick, a_result_that_has_waited_arrives_in_a_moving_queue_that_its_channel_has_read);
     tcase_add_test(quick, a_result_waits_although_its_acknowledgement_has_overtaken_it);
