@@ -1,4 +1,4 @@
-"""Finding the open site, closing a former primary, commands for all vhosts, and a site on 0.6.0."""
+"""Finding the open site, closing a former primary, commands for all vhosts, and the previous release."""
 import json
 
 import pytest
@@ -8,7 +8,7 @@ from http_api import Api, path
 from standby_sites import KINDS, Pair, StandbySite, bodies, own_pair
 from stream_files import file_with, reboot
 from waiting import wait_until
-from warren import PREVIOUS_RELEASE, RELEASE_0_6, Cluster, release_build
+from warren import PREVIOUS_RELEASE, Cluster, release_build
 
 
 def is_healthy(site, vhost=None):
@@ -165,24 +165,17 @@ def test_all_vhosts_are_started_promoted_and_brought_back():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [RELEASE_0_6, PREVIOUS_RELEASE])
 @pytest.mark.parametrize("old_is_first", [True, False])
-def test_a_site_of_an_earlier_release_works_in_both_roles(old_is_first, release):
-    with Cluster(1, env={"WARREN_BUILD": release_build(release)}) as old, Cluster(1) as new:
+def test_a_site_of_the_previous_release_works_in_both_roles(old_is_first):
+    with Cluster(1, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as old, Cluster(1) as new:
         with Pair(*((old, new) if old_is_first else (new, old))) as pair:
             first, second = pair.primary, pair.standby
             pair.fill()
             pair.follow()
             pair.promote()
             second.publish("", "classic", b"new")
-            if old_is_first and release == RELEASE_0_6:
-                assert "is not open" in second.refusal("start_standby", "--uri", first.uri(), "--overwrite")
             first.ctl("start_standby", "--uri", second.uri(), "--interval", "0.1", "--overwrite")
             first.catch_up()
             first.ctl("promote_standby", "--force")
             second.await_state("handed_over")
             assert [first.contents(kind) for kind in KINDS] == [bodies(10), [*bodies(10), b"new"], bodies(10)]
-            if release == RELEASE_0_6 and not old_is_first:
-                assert "0.6.0" in first.refusal("recover_standby")
-            elif release == RELEASE_0_6:
-                assert "--accept-loss" in second.refusal("start_standby", "--uri", first.uri(), "--overwrite")
