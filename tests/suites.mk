@@ -91,7 +91,7 @@ test-guest: test-deps
 	@$(PYTEST) -m alone $$(grep -l '^from guest import' tests/*/test_*.py)
 test-upgrades: test-deps
 	@$(SUBMAKE) releases programs test-programs
-	@$(PYTEST) -n $(TEST_JOBS) tests/upgrade tests/mqtt/test_mqtt_old_data.py tests/mqtt/test_mqtt_outbox_upgrade.py
+	@$(PYTEST) -n $(TEST_JOBS) tests/upgrade
 test-compose: test-deps
 	@$(SUBMAKE) programs
 	@$(PYTEST) -m "" tests/deploy/start_scripts.py tests/deploy/compose.py

@@ -15,6 +15,8 @@ from every_type import TYPES, Queues, start
 from file_errors import ALLOCATE, CREATE, OPEN, READ, FileErrors, fingerprint
 from stream_testing import amqp_read, amqp_write
 from volumes import on_volumes
+from recorded_contents import await_counts
+from recordings import Recording
 from waiting import wait_until
 from warren import Cluster, compile_injector
 
@@ -147,6 +149,16 @@ def test_the_advice_for_a_segment_that_was_moved_away_keeps_its_queue():
         away.rename(segment)
         start(cluster, "n1")
         queues.check("n1")
+
+
+def test_volumes_of_a_release_without_folder_marks_are_missed_too():
+    recording = Recording("0.4.0", "lone")
+    with recording.cluster() as cluster:
+        for name in ("seg", "wal", "streams"):
+            with unmounted(cluster, name) as folder:
+                assert f"{folder} is empty" in refusal(cluster)
+        start(cluster, "n1")
+        await_counts(cluster, recording.digest)
 
 
 @pytest.mark.parametrize("damage", [lambda path: path.write_bytes(b""), os.remove], ids=["empty", "missing"])

@@ -10,7 +10,9 @@ TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))
 BUILD = os.path.abspath(os.environ.get("WARREN_BUILD", os.path.join(TOP, "build")))
 BLOCK = 200
 # These ranges avoid the broker's default ports and the kernel's ephemeral ones.
-BASES = [*range(16000, 25400, BLOCK), *range(26000, 32600, BLOCK), *range(10000, 15400, BLOCK)]
+BASES = [*range(16000, 25400, BLOCK), *range(26000, 32600, BLOCK), *range(10000, 13800, BLOCK)]
+# Recorded data names the ports on which it was made, so these blocks are left to recordings.py.
+RECORDING_BASES = range(13800, 15400, BLOCK)
 # The order matches `port` in deploy/local-cluster, which takes the first 90 ports of a block.
 KINDS = ("amqp", "stream", "http", "prometheus", "cluster", "stomp", "mqtt", "web_stomp", "web_mqtt",
          "web_amqp")
@@ -36,23 +38,30 @@ def is_unused(port):
     return True
 
 
+def lock_block(base):
+    """Returns None, or the lock of a free block: an abstract socket that the kernel frees when we exit."""
+    lock = socket.socket(socket.AF_UNIX)
+    try:
+        lock.bind(f"\0warren-test-ports-{base}")
+        if all(is_unused(port) for port in range(base, base + BLOCK)):
+            return lock
+    except OSError:
+        pass
+    lock.close()
+    return None
+
+
 def reserve():
-    """Returns a free block and its lock, an abstract socket that the kernel frees when we exit."""
+    """Returns a free block and its lock."""
     for base in BASES:
-        lock = socket.socket(socket.AF_UNIX)
-        try:
-            lock.bind(f"\0warren-test-ports-{base}")
-            if all(is_unused(port) for port in range(base, base + BLOCK)):
-                return base, lock
-        except OSError:
-            pass
-        lock.close()
+        if lock := lock_block(base):
+            return base, lock
     raise RuntimeError("every block of test ports is in use")
 
 
 class Sandbox:
-    def __init__(self):
-        self.base, self.lock = reserve()
+    def __init__(self, reserved=None):
+        self.base, self.lock = reserved or reserve()
         parent = os.environ.get("WARREN_TEST_DIR") or plain_folder("tmp")
         self.directory = os.path.join(parent, f"{os.getpid()}-{self.base}")
         self.root = os.path.join(self.directory, "cluster")

@@ -79,9 +79,9 @@ class Cluster:
 
     running = set()
 
-    def __init__(self, nodes=3, conf=None, env=None):
+    def __init__(self, nodes=3, conf=None, env=None, box=None):
         self.nodes = nodes
-        self.sandbox = sandbox.take()
+        self.sandbox = box or sandbox.take()
         self.root = self.sandbox.root
         self.env = {**os.environ, **NODE_ENV, "WARREN_BUILD": build, **self.sandbox.env, **(env or {})}
         path = os.path.join(self.sandbox.directory, "test.conf")
