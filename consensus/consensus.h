@@ -94,7 +94,6 @@ struct consensus_msg {
     uint64_t hint_term;   // and the follower's term there (engine-notes §1.6).
     uint64_t read_round;  // APPEND carries the newest round; the reply echoes it (P13). 0 none.
     uint32_t count;       // APPEND: entries that follow, from index + 1.
-    uint32_t fsm_version;  // VOTE/PREVOTE: highest state machine version the candidate can run.
     uint32_t lease_wait_ns;  // VOTE_REPLY: for so long, a lease that the voter has backed may still be in use.
     uint8_t runs_count;    // APPEND: terms of the entries.
     bool is_rejected;      // Replies.
@@ -217,7 +216,6 @@ struct replica_start {
     struct config config;                    // In force: newest in log or snapshot, else the initial one.
     struct config config_before;             // The one before it, to roll back to; count = 0 if none.
     bool is_amnesiac;                        // Lost what it had promised: must not vote nor acknowledge (law 2).
-    uint32_t fsm_version;                    // Highest version this node can run.
     uint64_t rng_seed;
     uint64_t now_ns;
     bool campaign_at_once;                   // First member of a brand-new group.
@@ -283,9 +281,8 @@ struct consensus_ops {
     enum rc (*read_barrier)(struct replica *r, uint64_t id, uint64_t now_ns, struct consensus_out *out);
     // Both are NULL if the engine has no leases. On a leader, the round of the next read barrier also renews its lease.
     void (*ask_lease)(struct replica *r, uint64_t now_ns);
-    // Lends the leader's lease to the member on that node, which may be itself. Returns for how long from `now_ns`
-    // nothing is committed that is not in that member's log, or 0.
-    uint64_t (*grant_lease)(struct replica *r, uint32_t node_id, uint64_t now_ns);
+    // Returns for how long from `now_ns` nothing is committed that is not in this leader's log, or 0.
+    uint64_t (*lease_left)(struct replica *r, uint64_t now_ns);
     enum rc (*transfer)(struct replica *r, uint64_t replica_id, uint64_t now_ns, struct consensus_out *out);
     enum rc (*change_members)(struct replica *r, const struct member_change *c, uint64_t now_ns,
                               struct consensus_out *out);

@@ -46,7 +46,7 @@ enum meta_if {
     META_IF_PRESENT,      // Fails with RC_NOT_FOUND.
     META_IF_VERSION,      // Payload version equals `version`, else RC_CONFLICT (RC_NOT_FOUND if absent).
     META_IF_NO_CHILDREN,  // RC_CONFLICT.
-    // These two are for meta_require, fail with RC_CONFLICT, and need FEATURE_COUNTED_CONDITIONS.
+    // These two are for meta_require, and fail with RC_CONFLICT.
     META_IF_CHILDREN_MAX,  // The node has at most `version` children.
     // The path is {A, B}. The nodes A/X/B, for every X, together have at most `version` children.
     META_IF_TOTAL_MAX,
@@ -139,7 +139,7 @@ struct meta_change {
     bool is_deleted;  // Else created or updated.
     bool is_created;
     struct span payload;  // Of a put; of a deletion the last payload.
-    uint64_t version;     // Payload version: rises; with FEATURE_RISING_VERSIONS none comes again after a deletion.
+    uint64_t version;     // Payload version: rises, and none comes again after a deletion.
     // On worker 0 only: this process has submitted the command, with this author.
     bool is_local;
     struct span author;

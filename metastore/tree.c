@@ -152,7 +152,8 @@ static void take_payload(struct tree *t, const struct command_op *op)
 }
 
 // Versions rise by the log, so that what is deleted and made anew has another than it ever had: a condition on what somebody
-// saw before holds for nothing that came after. At the first level they count from 1.
+// saw before holds for nothing that came after. At the first level they count from 1. That rule is frozen, and
+// replays old logs and the founding of a cluster.
 static uint64_t next_version(const struct tree *t, uint64_t last)
 {
     return feature_is_enabled(FEATURE_RISING_VERSIONS, t->meta.level) && last < t->meta.applied_index ? t->meta.applied_index : last + 1;

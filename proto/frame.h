@@ -33,16 +33,14 @@ enum frame_type {
     // Bulk lane.
     FRAME_SNAPSHOT = 48,
     FRAME_SNAPSHOT_ACK = 49,
-    FRAME_STREAM_LEGACY = 50,  // FRAME_STREAM in the layout of 0.2.0 (node/carrier/carrier_legacy.h).
-    FRAME_STREAM = 51,         // A packet of node/queue/stream, or a part of one.
+    FRAME_STREAM = 51,  // A packet of node/queue/stream, or a part of one. 50 is reserved.
     // Session lane (node/queue).
     FRAME_SESSION_FIRST = 64,  // Items, or a part of a run of them.
     FRAME_SESSION_TAKEN = 65,  // Says up to where parts were taken.
     FRAME_SESSION_NEW = 66,    // The connection is a new one: what was said before may be lost.
     FRAME_SESSION_LAST = 95,
     // Session lane (node/session).
-    FRAME_COURIER_LEGACY = 96,  // FRAME_COURIER in the layout of 0.2.0.
-    FRAME_COURIER = 97,         // A packet of the courier, or a part of one.
+    FRAME_COURIER = 97,  // A packet of the courier, or a part of one. 96 is reserved.
 };
 
 enum { FRAME_HEADER_BYTES = 16, FRAME_TOTAL_MAX = 2 << 20, FRAME_ENVELOPE_MAX = 1 << 20 };

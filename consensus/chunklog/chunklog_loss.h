@@ -8,6 +8,6 @@
 
 struct chunklog;
 
-// An earlier run's record is read only if this is set in the turn of chunklog_open. It needs FEATURE_STANDBY.
+// An earlier run's record is read only if this is set in the turn of chunklog_open.
 void chunklog_set_records_loss(struct chunklog *log, bool records_loss);
 bool chunklog_has_recorded_loss(const struct chunklog *log);

@@ -449,7 +449,6 @@ static struct replica_start start_of(struct host *h, const struct group_spec *sp
         .replica_id = spec->replica_id,
         .node_id = h->config.node_id,
         .config = spec->initial,
-        .fsm_version = spec->fsm->version,
         .rng_seed = rng_next(&h->rng),
         .now_ns = host_now(h),
         .campaign_at_once = spec->campaign_at_once,

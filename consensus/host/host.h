@@ -115,11 +115,11 @@ typedef void group_read_fn(void *ctx, enum rc rc);
 void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx);
 // Likewise, but it does not wait for the state machine: only the commit index covers all that was committed before the call.
 void group_commit_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx);
-// A read barrier that also renews the leader's lease. Every member must know leases, and the host must use them.
+// A read barrier that also renews the leader's lease. The host must use leases.
 void group_lease_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx);
-// On the leader. Returns for how many nanoseconds from now the group commits nothing that is not in the log of the
-// member on that node, or 0 if that is not certain. Commits then wait for that member, unless it is the leader.
-uint64_t group_grant_lease(struct group *g, uint32_t node_id);
+// On the leader. Returns for how many nanoseconds from now the group commits nothing that is not in its log, or 0 if
+// that is not certain.
+uint64_t group_lease_left_ns(struct group *g);
 bool host_uses_leases(const struct host *h);
 MUST_USE enum rc group_transfer(struct group *g, uint32_t node_id);
 MUST_USE enum rc group_change_members(struct group *g, const struct member_change *c);

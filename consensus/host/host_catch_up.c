@@ -115,7 +115,7 @@ static bool waits_for_others(const struct host *h, const struct peer *p, const s
         return s->state == TRANSFER_RUNNING && !transfer_has_piece(s) && !s->is_reading;
     }
     if (needs_snapshot) {
-        return h->snap_sends_count >= host_snapshot_sends_max(h);
+        return h->snap_sends_count >= h->snap_sends_max;
     }
     return p->blocked_count > 0 && meter_rate(&p->catch_up, host_now(h)) > 0;
 }

@@ -34,8 +34,7 @@ enum {
     HOST_HANDLERS = 16,
     HOST_FEED_SLOTS = 64,             // Bits of group.feeding; with more peers several share one.
     HOST_SNAPSHOT_PIECE = 512 << 10,
-    HOST_SNAPSHOT_SENDS = 8,          // Transfers at a time; the others wait in order.
-    HOST_OFFERED_SENDS = 256,         // The same once all nodes know offers, and let a transfer wait for its turn.
+    HOST_SNAPSHOT_SENDS = 256,        // Transfers at a time; the others wait in order.
     HOST_SNAPSHOT_MIN_BYTES = 16 << 20,
     HOST_HOLD_BYTES = 32 << 20,       // For a transfer the log may grow by this and twice what the group has in segments.
     // Entries from disk that are being read for one peer or are not durable there. The rest of its window and of its
@@ -354,6 +353,7 @@ struct host {
     struct list snap_waiters;   // struct group_work: it has a snapshot to send when another transfer has ended.
     struct list snap_receives;  // struct snap_receive.
     uint32_t snap_sends_count;  // Those that have not ended.
+    uint32_t snap_sends_max;  // HOST_SNAPSHOT_SENDS, unless a test lowers it.
     bool has_new_transfers;     // They have not had a turn yet.
     uint64_t snap_queued_bytes;  // Of pieces that were received and are not written.
     struct file_sweep sweep;
@@ -537,7 +537,6 @@ bool host_pace_is_far_behind(const struct group *g, const struct consensus_statu
 bool host_pace_holds(const struct group *g);  // Publishes must wait.
 
 // host_snapshot_wait.c
-uint32_t host_snapshot_sends_max(const struct host *h);
 void host_snapshot_put_off(struct group *g, uint32_t node, uint64_t replica);  // It cannot be sent now.
 void host_snapshot_waiters_run(struct host *h);
 bool host_snapshot_has_place(const struct host *h);  // For a group that waits.

@@ -53,7 +53,6 @@ enum rc group_change_engine(struct group *g, const char *engine)
         .commit = st.commit,
         .runs = (const struct term_run *)(const void *)runs.ptr,
         .runs_count = (uint32_t)(runs.len / sizeof(struct term_run)),
-        .fsm_version = g->fsm->version,
         .rng_seed = rng_next(&g->host->rng),
         .now_ns = host_now(g->host),
         .predecessor = &st,

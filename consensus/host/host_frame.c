@@ -270,7 +270,6 @@ static void add_vote(struct host *h, struct peer *p, const struct consensus_msg 
     v.index_term = m->index_term;
     v.commit = m->commit;
     v.acked = m->acked;
-    v.fsm_version = m->fsm_version;
     v.is_rejected = m->is_rejected;
     v.is_transfer = m->is_transfer;
     v.lease_wait_ns = m->lease_wait_ns;

@@ -70,17 +70,17 @@ void group_lease_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *do
     group_read_barrier(g, timeout_ns, done, ctx);
 }
 
-uint64_t group_grant_lease(struct group *g, uint32_t node_id)
+uint64_t group_lease_left_ns(struct group *g)
 {
     if (group_is_gone(g) || (g->flags & (GROUP_INSTALLING | GROUP_LOST))) {
         return 0;
     }
     if (g->ops->traits.is_single) {
-        return node_id == g->host->config.node_id ? CONSENSUS_LEASE_NS : 0;
+        return CONSENSUS_LEASE_NS;
     }
     // The turn's time is not used, because the process may have been paused since it was read.
     const uint64_t now = clock_mono_ns(g->host->config.clock);
-    return g->ops->grant_lease ? g->ops->grant_lease(g->replica, node_id, now) : 0;
+    return g->ops->lease_left ? g->ops->lease_left(g->replica, now) : 0;
 }
 
 void host_read_proven(struct group *g, uint64_t id, uint64_t index)

@@ -374,7 +374,6 @@ static void on_votes(struct host *h, uint32_t node, const struct frame *f)
             .index_term = v->index_term,
             .commit = v->commit,
             .acked = v->acked,
-            .fsm_version = v->fsm_version,
             .is_rejected = v->is_rejected != 0,
             .is_transfer = v->is_transfer != 0,
             .lease_wait_ns = v->lease_wait_ns,

@@ -367,7 +367,7 @@ bool host_snapshot_send(struct group *g, uint32_t node, uint64_t replica)
     struct net *net = h->config.net;
     struct glog_snapshot_info info;
     send_supersede(g, node, replica);
-    if (h->snap_sends_count >= host_snapshot_sends_max(h) || !net->is_connected(net, node, LANE_BULK) ||
+    if (h->snap_sends_count >= h->snap_sends_max || !net->is_connected(net, node, LANE_BULK) ||
         glog_snapshot_info(g->log, &info) != RC_OK) {
         RARE_BRANCH(snapshot_transfer_is_put_off);
         host_snapshot_put_off(g, node, replica);
@@ -388,7 +388,7 @@ bool host_snapshot_send(struct group *g, uint32_t node, uint64_t replica)
     s->began = s->progress = s->heard_at = host_now(h);
     uint64_t entries;
     s->hold_bytes = HOST_HOLD_BYTES + 2 * glog_bytes_in_segments(g->log, &entries);
-    s->has_offer = store_has_offers(h->config.store) && glog_snapshot_live(g->log) > 0;
+    s->has_offer = glog_snapshot_live(g->log) > 0;
     group_ref(g);
     list_add_tail(&h->snap_sends, &s->link);
     h->snap_sends_count++;
@@ -468,9 +468,7 @@ static uint64_t running_turn(struct snap_send *s, uint64_t term)
     }
     s->repeat_due = h->now + HOST_PIECE_NS;
     if (!transfer_has_piece(s)) {
-        if (store_has_offers(h->config.store)) {
-            (void)send_frame(s, NULL, 0);  // The receiver waits for several of these before it gives up.
-        }
+        (void)send_frame(s, NULL, 0);  // The receiver waits for several of these before it gives up.
     } else if (s->offset == s->piece.bytes.len && s->ahead_bytes == 0 && s->peer->verdict != NODE_SUSPECT) {
         s->is_repeat = true;
         introduce(s, term);

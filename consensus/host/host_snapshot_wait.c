@@ -4,17 +4,11 @@
 // A node that was away may need a snapshot of every group. If they all polled for a free place, the work
 // would grow with the square of their number, so they wait in order.
 #include "consensus/host/host_core.h"
-#include "consensus/store/catch_up.h"
-
-uint32_t host_snapshot_sends_max(const struct host *h)
-{
-    return store_has_offers(h->config.store) ? HOST_OFFERED_SENDS : HOST_SNAPSHOT_SENDS;
-}
 
 void host_snapshot_put_off(struct group *g, uint32_t node, uint64_t replica)
 {
     struct host *h = g->host;
-    if (h->snap_sends_count < host_snapshot_sends_max(h)) {
+    if (h->snap_sends_count < h->snap_sends_max) {
         host_retry_add(g, node, replica, true);
         return;
     }
@@ -31,13 +25,13 @@ void host_snapshot_put_off(struct group *g, uint32_t node, uint64_t replica)
 
 bool host_snapshot_has_place(const struct host *h)
 {
-    return !list_is_empty(&h->snap_waiters) && h->snap_sends_count < host_snapshot_sends_max(h);
+    return !list_is_empty(&h->snap_waiters) && h->snap_sends_count < h->snap_sends_max;
 }
 
 // The engine offers the snapshot again if it is still needed.
 void host_snapshot_waiters_run(struct host *h)
 {
-    for (uint32_t n = h->snap_sends_count; n < host_snapshot_sends_max(h) && !list_is_empty(&h->snap_waiters);
+    for (uint32_t n = h->snap_sends_count; n < h->snap_sends_max && !list_is_empty(&h->snap_waiters);
          n++) {
         group_ready(list_entry(list_pop(&h->snap_waiters), struct group_work, snap_wait)->group, GROUP_SEND);
     }

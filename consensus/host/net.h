@@ -20,20 +20,6 @@ static inline bool net_lane_is_per_worker(enum net_lane lane)
     return lane == LANE_LOG || lane == LANE_SESSION || lane == LANE_BULK;
 }
 
-// What a node's program can do, announced in its hello (feature_level); each level includes those below it. A node that
-// is to be asked for something newer than the first level is looked up here first.
-enum net_level {
-    NET_LEVEL_FIRST = 1,
-    NET_LEVEL_SESSION_TAKEN = 2,  // It answers parts of session frames with FRAME_SESSION_TAKEN.
-    NET_LEVEL_SESSION_NEW = 3,    // It knows FRAME_SESSION_NEW.
-    NET_LEVEL_WORKER_LINKS = 4,   // It accepts a log and a session link from each worker.
-    NET_LEVEL_CARRIER = 5,        // It knows FRAME_STREAM and FRAME_COURIER, and not only their legacy forms.
-    NET_LEVEL_PADDED_PROOFS = 6,  // It takes a proof that fills a jumbo frame.
-    NET_LEVEL_PASSING = 7,        // It takes a whole packet between the parts of another.
-    NET_LEVEL_WORKER_BULK = 8,    // It accepts a bulk link from each worker.
-    NET_LEVEL_OWN = NET_LEVEL_WORKER_BULK,
-};
-
 enum { NET_BURST_MIN = 16 << 10, NET_BURST_MAX = 4 << 20 };
 
 struct net_progress {
@@ -59,9 +45,6 @@ struct net {
     // Sends whole encoded frames, borrowed until flush returns, beyond the bound too (whoever gathered them kept it).
     // May be NULL: with one worker nobody asks for it. RC_NOT_CONNECTED.
     enum rc (*send_encoded)(struct net *n, uint32_t node, enum net_lane lane, struct span frames);
-    // The level of the node that greeted last under that id (enum net_level, or a later one); 0: none has. It is known
-    // before the reset of a lane is called. May be NULL: every node is of our own level.
-    uint32_t (*level)(struct net *n, uint32_t node);
 };
 
 enum node_verdict {

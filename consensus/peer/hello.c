@@ -8,6 +8,9 @@
 
 typedef Warren__Peer__Hello hello_pb;
 
+// 0.8.0 would use older layouts and fewer connections with a peer that names less. This program does not read it.
+enum { FEATURE_LEVEL = 8 };
+
 // Names and addresses reach logs before their sender has proven anything.
 static bool is_printable(const char *s)
 {
@@ -41,7 +44,7 @@ void peer_hello_encode(struct buf *to, const struct peer_hello *h, bool is_chall
     m.is_bridged = h->is_bridged;
     m.is_probe = h->is_probe;
     m.list_hash = h->list_hash;
-    m.feature_level = h->feature_level;
+    m.feature_level = FEATURE_LEVEL;
     m.address = (char *)h->address;
     m.joins = (char *)h->joins;
     m.nonce = pb_borrow(h->nonce, PEER_NONCE_BYTES);
@@ -71,7 +74,6 @@ static bool hello_take(const hello_pb *m, struct peer_hello *out)
         .is_bridged = m->is_bridged,
         .is_probe = m->is_probe,
         .list_hash = m->list_hash,
-        .feature_level = m->feature_level,
     };
     if (m->magic != PEER_MAGIC || m->node_name[0] == 0 || m->incarnation == 0 || m->lane >= LANE_COUNT ||
         m->protocol_min > m->protocol_max || m->is_blank != (m->node_id == 0)) {

@@ -58,7 +58,6 @@ struct peer_hello {
     uint64_t process_id;   // Random for each start; 0 from a program that sends none.
     uint64_t progress_series, progress_count;  // As the process found them (node/cluster/progress.h).
     uint64_t list_hash;
-    uint32_t feature_level;
     uint32_t lane;  // enum net_lane.
     uint32_t worker;  // The dialler's worker that sends on the link.
     bool is_blank;

@@ -21,16 +21,10 @@ struct lane *peer_lane(struct peer *p, enum net_lane lane, uint32_t worker)
     return &p->lanes[LANE_COUNT + (worker - 1) * 2 + (lane == LANE_SESSION)];
 }
 
-// The answer changes only with the peer's process or our path to it, and both end the control link.
+// The answer changes only with our path to the peer, which ends the control link.
 static bool is_lent(const struct peer *p, enum net_lane lane)
 {
-    if (!p->is_greeted || !net_lane_is_per_worker(lane)) {
-        return false;
-    }
-    if (lane == LANE_BULK) {
-        return p->hello.feature_level >= NET_LEVEL_WORKER_BULK && p->path.bridge == 0;
-    }
-    return p->hello.feature_level >= NET_LEVEL_WORKER_LINKS;
+    return p->is_greeted && net_lane_is_per_worker(lane) && (lane != LANE_BULK || p->path.bridge == 0);
 }
 
 bool peer_net_lends(const struct peer_net *n, uint32_t node, enum net_lane lane)

@@ -14,7 +14,6 @@
 //
 // Each node chooses for the links that it dials, so the two directions may take different paths.
 #include "consensus/peer/peer_internal.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
@@ -98,9 +97,6 @@ void path_beat_arrives(struct peer *p, uint64_t now)
 
 void path_fill_beat(const struct peer *to, struct peer_beat *b)
 {
-    if (!feature_is_enabled(FEATURE_BRIDGES, to->hello.protocol_max)) {
-        return;
-    }
     const uint64_t now = net_now(to->net);
     list_each(item, &to->net->peers)
     {
@@ -295,7 +291,7 @@ static uint32_t choose_bridge(const struct path *r, const struct witnesses *w, u
 static void run_direct(struct peer *p, const struct witnesses *w, uint64_t now)
 {
     const uint32_t bridge = choose_bridge(&p->path, w, now);
-    if (is_alive(p) || bridge == 0 || !net_may_bridge(p->net)) {
+    if (is_alive(p) || bridge == 0) {
         return;
     }
     if (p->liveness.verdict == NODE_DEAD && now < p->path.alive_at + STEADY_NS) {

@@ -187,8 +187,7 @@ void peer_hello_store(struct peer *p, const struct peer_hello *h)
         return;
     }
     bool is_changed = !p->is_greeted || p->hello.is_blank != h->is_blank || p->hello.list_hash != h->list_hash ||
-                      p->hello.incarnation != h->incarnation || p->hello.node_id != h->node_id ||
-                      p->hello.feature_level != h->feature_level;
+                      p->hello.incarnation != h->incarnation || p->hello.node_id != h->node_id;
     p->hello = *h;
     p->is_greeted = true;
     if (is_changed) {

@@ -16,7 +16,6 @@
 #include "consensus/peer/peer_net.h"
 #include "consensus/peer/strangers.h"
 #include "node/base/fd_watch.h"
-#include "node/base/feature.h"
 #include "node/base/list.h"
 #include "node/base/map.h"
 #include "node/base/retry.h"
@@ -42,7 +41,7 @@ enum {
     LINK_ACCEPTS_PER_TURN = 64,
     NET_LOG_TLS_LINES = 10,     // Different TLS failures that are logged within NET_LOG_NS.
     // A peer has worker 0's lanes, then a log and a session lane for each other worker, and then their bulk lanes.
-    // A bridge is told the position, and those up to release 0.7.0 refuse any from PEER_FIRST_LENT_BULK on.
+    // A bridge is told the position.
     PEER_FIRST_LENT_BULK = LANE_COUNT + 2 * (FRAME_WORKERS_MAX - 1),
     PEER_LANES = PEER_FIRST_LENT_BULK + FRAME_WORKERS_MAX - 1,
     // Beats are skipped while this much is unsent on the control lane. One part of a management answer is less.
@@ -198,12 +197,6 @@ struct peer_net {
 static inline bool link_is_open(const struct link *l)
 {
     return l && l->state == LINK_OPEN;
-}
-
-// Only a cluster at this level is sure to have no node that cannot read a request for a bridge.
-static inline bool net_may_bridge(const struct peer_net *n)
-{
-    return feature_is_enabled(FEATURE_BRIDGES, n->self.protocol_min);
 }
 
 // peer_net.c

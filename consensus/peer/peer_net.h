@@ -115,8 +115,8 @@ struct peer_lending {
     void *ctx;
 };
 void peer_net_set_lending(struct peer_net *n, const struct peer_lending *lending);
-// Whether each worker sends that lane on a link of its own. Otherwise all use worker 0's, as they do for a peer of an
-// older version, and for the bulk lane through a bridge.
+// Whether each worker sends that lane on a link of its own. Otherwise all use worker 0's, as they do for the bulk
+// lane through a bridge.
 bool peer_net_lends(const struct peer_net *n, uint32_t node, enum net_lane lane);
 void peer_net_loan_ended(struct peer_net *n, const struct lent_link *link);  // The net dials it again.
 

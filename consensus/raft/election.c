@@ -189,7 +189,6 @@ static void ask_voters(struct replica *r, enum consensus_msg_type type, bool is_
         m->term = type == MSG_PREVOTE ? next_term(r) : r->hard.term;
         m->index = r->last;
         m->index_term = raft_term_at(r, r->last);
-        m->fsm_version = r->fsm_version;
         m->is_transfer = is_transfer;
         if (type == MSG_VOTE) {
             out->msgs[out->msgs_count - 1].gate = GATE_AFTER_WAL;

@@ -1,14 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Read leases, with which a replica knows for a short time that it misses no commit
+// Read leases, with which a leader knows for a short time that it misses no commit
 // (docs/internals/replication.md).
 //
 // A leader has a lease once a majority has answered a round that asked for one. Each voter remembers how long
 // that lease can last, and says so with its vote. Any later leader has the vote of one of them, and commits
 // nothing until that time is over. So elections and transfers go ahead as usual, and only the first commit of
 // the new term waits.
-//
-// The leader can lend its lease to a follower. Until that ends, it commits only what the follower has
-// acknowledged, so a follower that has applied its whole log is up to date.
 //
 // Leases exist only on demand. A group that nobody reads this way has none, and never waits for one.
 #include "consensus/raft/state.h"
@@ -26,7 +23,7 @@ static struct lease *lease_of(struct lead *lead)
     return lead->lease;
 }
 
-// Each lease ends before the time that this replica reports with a vote, and no borrower has missed a commit.
+// Each lease ends before the time that this replica reports with a vote.
 static void check_invariants(struct replica *r)
 {
     const struct lead *lead = r->lead;
@@ -37,10 +34,6 @@ static void check_invariants(struct replica *r)
     assert(lease->until == 0 || lease->until + MARGIN_NS <= r->lease_wait_until);
     assert(lease->hold_until <= r->lease_wait_until);
     assert(lease->wake_at <= r->lease_wait_until);
-    for (uint32_t i = 0; i < lead->peers_count; i++) {
-        assert(lease->lent_until[i] <= r->lease_wait_until);
-        assert(lead->now >= lease->lent_until[i] || raft_peer(r, i)->match >= r->commit);
-    }
 }
 
 void raft_lease_note(struct replica *r, uint64_t wait_ns, uint64_t now_ns)
@@ -88,24 +81,11 @@ void raft_lease_step(struct replica *r)
     }
 }
 
-uint64_t raft_lease_grant(struct replica *r, uint32_t node_id, uint64_t now_ns)
+uint64_t raft_lease_left(struct replica *r, uint64_t now_ns)
 {
     struct lease *lease = r->role == ROLE_LEADER ? r->lead->lease : NULL;
     if (!lease || now_ns >= lease->until || r->commit < r->lead->term_first || r->commit < r->config->index) {
         return 0;
-    }
-    if (node_id != r->node_id) {
-        const struct member *m = config_find_node(r->config, node_id);
-        if (!m) {
-            return 0;
-        }
-        const uint32_t at = (uint32_t)(m - r->config->members);
-        const struct peer *p = raft_peer(r, at);
-        // A follower that holds a commit back gets no more time, or its stalled disk would stop the group.
-        if (p->is_regressed || p->match < max_u64(r->commit, raft_majority_index(r))) {
-            return 0;
-        }
-        lease->lent_until[at] = lease->until + MARGIN_NS;
     }
     check_invariants(r);
     return lease->until - now_ns;
@@ -131,12 +111,5 @@ uint64_t raft_lease_limit(struct replica *r, uint64_t index)
         lease->wake_at = lease->hold_until;
         return r->commit;
     }
-    uint64_t limit = index;
-    for (uint32_t i = 0; i < lead->peers_count; i++) {
-        if (lead->now < lease->lent_until[i] && raft_peer(r, i)->match < index) {
-            limit = min_u64(limit, raft_peer(r, i)->match);
-            lease->wake_at = min_u64(lease->wake_at != 0 ? lease->wake_at : RAFT_NEVER, lease->lent_until[i]);
-        }
-    }
-    return limit;
+    return index;
 }

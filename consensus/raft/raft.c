@@ -138,7 +138,6 @@ static struct replica *raft_create(const struct replica_start *start)
         r->config_before = raft_config_dup(&start->config_before);
     }
     r->is_amnesiac = start->is_amnesiac;
-    r->fsm_version = start->fsm_version;
     r->reserves_first_term = start->reserves_first_term;
     r->is_first_leader = start->is_first_leader;
     r->lease_wait_until = start->config.count > 1 ? start->lease_wait_until_ns : 0;
@@ -613,7 +612,7 @@ const struct consensus_ops raft_ops = {
     .sent = raft_sent,
     .read_barrier = read_barrier,
     .ask_lease = raft_lease_ask,
-    .grant_lease = raft_lease_grant,
+    .lease_left = raft_lease_left,
     .transfer = transfer,
     .change_members = change_members,
     .snapshot_started = raft_snapshot_started,

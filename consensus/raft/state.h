@@ -70,7 +70,6 @@ struct lease {
     uint64_t until;       // The end of the lease.
     uint64_t hold_until;  // Nothing is committed before this time, because of leases that the leader cannot track.
     uint64_t wake_at;     // When a commit that a lease holds back can go on; 0: none is held back.
-    uint64_t lent_until[LIMIT_MEMBERS];  // By position in the configuration: commits wait for it until then.
 };
 
 // What only a leader needs; allocated while it leads.
@@ -126,7 +125,6 @@ struct replica {
     struct lead *lead;             // Leader only.
     uint32_t runs_count;           // In room for the next power of two.
     uint32_t node_id;
-    uint32_t fsm_version;
     uint16_t dead_mask;     // Members whose node is not alive, by position in `config`.
     uint16_t granted_mask;  // Candidate: who voted for us.
     uint8_t role;           // enum consensus_role.
@@ -270,7 +268,7 @@ uint64_t raft_confirmed_round(const struct replica *r);  // The newest round tha
 // ---- lease.c -----------------------------------------------------------------------------------------------------
 
 void raft_lease_ask(struct replica *r, uint64_t now_ns);
-uint64_t raft_lease_grant(struct replica *r, uint32_t node_id, uint64_t now_ns);
+uint64_t raft_lease_left(struct replica *r, uint64_t now_ns);
 void raft_lease_step(struct replica *r);  // After each step of a leader.
 // The leader gives up its lease, and commits nothing until every lease that it knows of has run out.
 void raft_lease_wait_out(struct replica *r, uint64_t now_ns);

@@ -8,11 +8,6 @@
 #define SNAPSHOT_POSITION_CHUNKS ((uint64_t)1 << 63)  // With an offset in the snapshot's chunks.
 #define SNAPSHOT_POSITION_OFFER UINT64_MAX
 
-// Any thread. Version 0.4 can read neither an offer nor the segments that come of one, so by now it must be
-// unable to join the cluster or to open this data directory.
-void store_enable_offers(struct store *s);
-bool store_has_offers(const struct store *s);
-
 // ---- The offer (offer.c) ----
 
 enum { OFFER_TERMS_MAX = 64 };

@@ -143,7 +143,7 @@ void checkpoint_remove(struct disk *d, uint64_t seq)
     }
 }
 
-// Version 1 does not say whose a log is.
+// The reading of versions 1 and 2 is frozen (docs/internals/formats.md). Version 1 does not say whose a log is.
 static enum rc line_read(struct reader *r, uint32_t version, struct checkpoint_line *l)
 {
     l->group = reader_u64(r);

@@ -352,7 +352,6 @@ struct store {
     struct store_worker *workers;
     _Atomic uint64_t shared_next_segment;  // Relaxed: only the number matters.
     _Atomic bool shared_keeps_in_place;    // Relaxed: store_keep_in_place.
-    _Atomic bool shared_has_offers;        // Relaxed: store_enable_offers.
     _Atomic bool shared_records_replaced;  // Relaxed: store_record_replaced.
     _Atomic uint32_t shared_compactions;   // Relaxed: those in progress, which divide the node's budget.
     struct sorting sorting;

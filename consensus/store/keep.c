@@ -53,9 +53,6 @@ void glog_keep_begin(struct glog *g, const struct glog_snapshot_info *info, stru
                      struct glog_keep *out)
 {
     *out = (struct glog_keep){.epoch = g->epoch};
-    if (!store_has_offers(g->worker->store)) {
-        return;
-    }
     assert(glog_may_keep(g));
     assert(agreed >= glog_snapshot_index(g));
     assert(agreed <= g->last);

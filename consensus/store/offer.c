@@ -7,16 +7,6 @@
 
 enum { OFFER_VERSION = 1 };
 
-void store_enable_offers(struct store *s)
-{
-    atomic_store_explicit(&s->shared_has_offers, true, memory_order_relaxed);
-}
-
-bool store_has_offers(const struct store *s)
-{
-    return atomic_load_explicit(&s->shared_has_offers, memory_order_relaxed);
-}
-
 // Only a live entry vouches for its term. After a restart, a run may reach over dead indexes at which it
 // holds entries that had been truncated.
 static uint32_t list_terms(const struct glog *g, struct offer_term terms[OFFER_TERMS_MAX])

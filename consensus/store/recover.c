@@ -78,7 +78,6 @@ static struct store *store_create(const struct store_config *config)
     s->workers = mem_zalloc(config->workers * sizeof(*s->workers));
     s->shared_next_segment = 1;
     s->shared_keeps_in_place = config->keeps_in_place && !config->is_salvage;
-    s->shared_has_offers = config->has_offers;
     s->shared_records_replaced = config->records_replaced;
     s->shared_file_bytes = config->wal_file_bytes_min != 0 ? config->wal_file_bytes_min : config->wal_file_bytes;
     s->part_bytes = config->wal_file_bytes;

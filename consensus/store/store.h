@@ -35,7 +35,6 @@ struct store_config {
     uint64_t last_bytes;         // Size of the file `wal/reserve-last`, for what is small and frees much; 0: none is kept.
     bool is_wal_apart;           // `wal/` is on another file system than `seg/`, which then has reserves of its own.
     bool keeps_in_place;         // As after store_keep_in_place.
-    bool has_offers;             // As after store_enable_offers.
     bool records_replaced;       // As after store_record_replaced.
     uint32_t wal_slice_bytes;  // Above this a record is written to the WAL in slices (wal.h, is_large); 0: the default.
     uint64_t random;

@@ -8,7 +8,7 @@ enum {
     WAL_HEADER_BYTES = 4096,
     WAL_BATCH_HEADER_BYTES = 32,
     WAL_VERSION = 2,      // 2: hard states name their replica (proto/record.h).
-    WAL_VERSION_MIN = 1,  // Still read.
+    WAL_VERSION_MIN = 1,  // Still read, by frozen code (docs/internals/formats.md).
     WAL_ALIGN_MAX = 4096,
 };
 

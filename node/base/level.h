@@ -3,8 +3,8 @@
 //
 // All replicas must make the same of an entry, whichever program runs them and whenever it is replayed. So a change to what
 // a command does, or a new command, needs a new level here and waits for it. A cluster's level is raised by a committed
-// command once all its nodes know the new one (node/cluster/level.c), and never falls. What concerns only two nodes and
-// no log needs none: enum net_level. Code asks for a feature by its name (feature.h), and never for one of these numbers.
+// command once all its nodes know the new one (node/cluster/level.c), and never falls. So does a new message between nodes.
+// Code asks for a feature by its name (feature.h), and never for one of these numbers.
 #pragma once
 
 enum cluster_level {

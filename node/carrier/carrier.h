@@ -52,7 +52,6 @@ struct carrier_packet {
     bool is_metered;      // The service may set it, to have the packet counted in carrier_link.metered_bytes.
     bool has_passed;      // It was put ahead of earlier packets.
     uint8_t flow;         // Unless it has, its index in carrier_link.flow_packets.
-    bool is_legacy;       // It is being sent in the layout of 0.2.0.
 };
 
 struct carrier_run {
@@ -78,7 +77,6 @@ struct carrier_arrival {
 struct carrier_service {
     enum net_lane lane;
     enum frame_type type;
-    enum frame_type legacy_type;  // Its frames in 0.2.0, if they had another layout; otherwise 0.
     uint32_t version;             // Of its payloads. Frames of another version are dropped.
     size_t part_bytes;            // Packets above this or the lane's burst are split. SIZE_MAX: none is.
     size_t arriving_bytes_max;    // Of a packet, or of what a run holds unconsumed.
@@ -93,8 +91,6 @@ struct carrier_service {
     void (*release)(struct carrier *c, struct carrier_packet *p);
     // Returns false if the packet is malformed.
     bool (*receive)(struct carrier *c, const struct carrier_arrival *a);
-    // Only with a `legacy_type`: the cluster's level.
-    uint32_t (*cluster_level)(struct carrier *c);
     // Only for a service that has an envelope of its own and receives its frames itself. Appends the envelope
     // of the part that starts at `p->sent`. Each run of such a service pauses after every part until
     // carrier_run_resume, and only its runs wait for `lane_bytes_max`.

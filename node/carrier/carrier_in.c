@@ -3,7 +3,6 @@
 // arrived of those is bounded and charged. Nothing is refused for lack of budget, because the sender would
 // only send it again. The charge holds back this worker's own clients instead.
 #include "node/carrier/carrier_internal.h"
-#include "node/carrier/carrier_legacy.h"
 #include <stdlib.h>
 
 struct arriving_run {
@@ -162,15 +161,13 @@ static bool receive_taken(struct carrier *c, uint32_t node, const Cluster__Carri
 
 // ---- packets ----
 
-// `legacy` is the envelope if the frame has the layout of 0.2.0, and otherwise NULL.
-static bool receive_packet_part(struct carrier *c, struct carrier_inflow *in, struct carrier_arrival a,
-                                struct carrier_envelope *legacy)
+static bool receive_packet_part(struct carrier *c, struct carrier_inflow *in, struct carrier_arrival a)
 {
     const Cluster__CarrierFrame *e = a.envelope;
     const uint64_t total = e->total != 0 ? e->total : a.payload.len;
     // A packet in one frame may pass between the parts of another.
     struct assembly whole = {.headroom = in->packet.headroom};
-    struct assembly *packet = legacy == NULL && e->offset == 0 && e->total == 0 ? &whole : &in->packet;
+    struct assembly *packet = e->offset == 0 && e->total == 0 ? &whole : &in->packet;
     if (e->offset == 0) {
         assembly_reset(packet);  // The rest of an earlier packet was lost with its connection.
     }
@@ -183,9 +180,6 @@ static bool receive_packet_part(struct carrier *c, struct carrier_inflow *in, st
     if (rc == RC_MORE) {
         return true;
     }
-    if (rc == RC_OK && legacy != NULL) {
-        rc = carrier_legacy_decode_payload(legacy, &a.payload);
-    }
     const bool is_good = rc == RC_OK && c->service->receive(c, &a);
     assembly_reset(packet);
     return is_good;
@@ -195,13 +189,6 @@ static bool receive_frame(struct carrier *c, uint32_t node, struct carrier_inflo
 {
     const struct carrier_service *service = c->service;
     struct carrier_arrival a = {.node = node, .type = f->type, .payload = f->raw};
-    if (service->legacy_type != 0 && f->type == service->legacy_type) {
-        struct carrier_envelope legacy;
-        a.type = service->type;
-        a.envelope = &legacy.frame;
-        return carrier_legacy_decode(f, &legacy, &a.payload) == RC_OK &&
-               receive_packet_part(c, in, a, &legacy);
-    }
     pb_arena_reset(&c->arena);
     a.envelope = cluster__carrier_frame__unpack(&c->arena.allocator, f->envelope.len, f->envelope.ptr);
     if (a.envelope == NULL || a.envelope->version != service->version) {
@@ -218,7 +205,7 @@ static bool receive_frame(struct carrier *c, uint32_t node, struct carrier_inflo
         return service->receive_run != NULL && f->type == service->type &&
                receive_run_part(c, in, a.envelope, f->raw);
     }
-    return receive_packet_part(c, in, a, NULL);
+    return receive_packet_part(c, in, a);
 }
 
 void carrier_receive(struct carrier *c, uint32_t node, const struct frame *f)

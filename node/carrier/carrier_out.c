@@ -1,15 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Sending. The net borrows a payload until it is flushed, so a packet of which anything may have been handed
 // over is released only in a later turn, even if it is dropped.
-#include "node/base/feature.h"
 #include "node/carrier/carrier_internal.h"
-#include "node/carrier/carrier_legacy.h"
-
-static bool peer_has_level(const struct carrier_link *link, enum net_level level)
-{
-    struct net *net = link->carrier->net;
-    return net->level == NULL || net->level(net, link->node) >= level;
-}
 
 // ---- queueing ----
 
@@ -25,11 +17,10 @@ void carrier_send(struct carrier_link *link, struct carrier_packet *p)
 
 static void move_ahead(struct carrier_link *link, struct carrier_packet *p)
 {
-    const bool may_interrupt = peer_has_level(link, NET_LEVEL_PASSING);
     list_each(item, &link->packets)
     {
         const struct carrier_packet *other = list_entry(item, struct carrier_packet, link);
-        if (!other->has_passed && (other->sent == 0 || (may_interrupt && !other->is_legacy))) {
+        if (!other->has_passed) {
             list_remove(&p->link);
             list_add_tail(item, &p->link);  // In front of it.
             return;
@@ -195,9 +186,6 @@ static enum rc send_frame(struct carrier_link *link, struct carrier_envelope *e,
     c->scratch.len = 0;
     if (c->service->put_envelope != NULL) {
         c->service->put_envelope(p, &c->scratch);
-    } else if (p != NULL && p->is_legacy) {
-        e->type = c->service->legacy_type;
-        carrier_legacy_encode(e, raw, &count, &c->scratch);
     } else {
         const size_t size = cluster__carrier_frame__get_packed_size(&e->frame);
         buf_reserve(&c->scratch, size + 1);  // An empty envelope needs an address too.
@@ -205,20 +193,6 @@ static enum rc send_frame(struct carrier_link *link, struct carrier_envelope *e,
     }
     return c->net->send(c->net, link->node, c->service->lane, e->type, buf_span(&c->scratch), raw, count,
                         e->needs_crc);
-}
-
-static bool needs_legacy(const struct carrier_link *link, const struct carrier_envelope *e)
-{
-    struct carrier *c = link->carrier;
-    if (c->service->legacy_type == 0 || !carrier_legacy_can_encode(e)) {
-        return false;
-    }
-    if (!feature_is_enabled(FEATURE_ENVELOPES, c->service->cluster_level(c))) {
-        return true;
-    }
-    // A peer that has not greeted this process yet has no level. It is a member, so it knows the cluster's.
-    const bool is_level_known = peer_has_level(link, NET_LEVEL_FIRST);
-    return is_level_known && !peer_has_level(link, NET_LEVEL_CARRIER);
 }
 
 static struct net_sender *sender_of(struct carrier_link *link, const struct carrier_run *r)
@@ -243,12 +217,11 @@ static bool has_room(struct carrier_link *link, const struct carrier_run *r)
     return false;
 }
 
-static size_t part_bytes(const struct carrier_link *link, const struct carrier_run *r,
-                         const struct carrier_packet *p)
+static size_t part_bytes(const struct carrier_link *link, const struct carrier_run *r)
 {
     const struct carrier *c = link->carrier;
     const size_t most = r != NULL ? r->part_bytes : c->service->part_bytes;
-    if (most == SIZE_MAX || c->service->put_envelope != NULL || p->is_legacy) {
+    if (most == SIZE_MAX || c->service->put_envelope != NULL) {
         return most;
     }
     return min_size(most, net_burst_bytes(c->net, link->node, c->service->lane));
@@ -266,10 +239,7 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
     envelope_init(c, &e);
     int count = c->service->describe(p, &e, raw);
     assert(count <= CARRIER_RANGES_MAX);
-    if (r == NULL && p->sent == 0) {
-        p->is_legacy = needs_legacy(link, &e);
-    }
-    const size_t most = part_bytes(link, r, p);
+    const size_t most = part_bytes(link, r);
     const size_t len = parts_cut(raw, count, p->sent, most, raw, &count);
     assert(len == most || p->sent + len == p->bytes);
     if (r != NULL) {
@@ -306,21 +276,17 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
 static bool is_window_full(const struct carrier_link *link)
 {
     return link->carrier->service->put_envelope == NULL &&
-           link->run_sent - link->run_taken >= CARRIER_RUN_WINDOW_BYTES &&
-           peer_has_level(link, NET_LEVEL_SESSION_TAKEN);
+           link->run_sent - link->run_taken >= CARRIER_RUN_WINDOW_BYTES;
 }
 
 // The receiver cannot tell that our connection was replaced, and would keep what it has of an unfinished
 // packet or run. If this frame is lost too, the next carrier_reset repeats it.
 static enum rc send_notice(struct carrier_link *link)
 {
-    enum rc rc = RC_OK;
-    if (peer_has_level(link, NET_LEVEL_CARRIER)) {
-        struct carrier_envelope e;
-        envelope_init(link->carrier, &e);
-        e.frame.abandons_parts = true;
-        rc = send_frame(link, &e, NULL, NULL, 0);
-    }
+    struct carrier_envelope e;
+    envelope_init(link->carrier, &e);
+    e.frame.abandons_parts = true;
+    const enum rc rc = send_frame(link, &e, NULL, NULL, 0);
     link->owes_notice = rc == RC_FULL;
     return rc;
 }

@@ -13,7 +13,6 @@
 // Before a step, any node may go back to the program that it ran. A node that has seen the command keeps older programs
 // out: of the cluster by its hello, which offers no protocol below the level, and of its data directory by the identity
 // file, whose version the level is.
-#include "consensus/store/catch_up.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/base/version.h"
@@ -101,7 +100,6 @@ static void save_done(struct job *job)
     }
     // Only now does the identity file keep older programs out.
     store_keep_in_place(n->store);
-    store_enable_offers(n->store);
     store_record_replaced(n->store);
 }
 

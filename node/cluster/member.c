@@ -62,7 +62,6 @@ void member_hello(struct cluster *n, struct peer_hello *h)
         .node_id = n->identity.node_id,
         .incarnation = n->identity.incarnation,
         .list_hash = n->is_lost ? 0 : formation_list_hash(names, n->config->peers_count),
-        .feature_level = NET_LEVEL_OWN,
         .is_blank = identity_is_blank(&n->identity),
     };
     progress_fill_hello(n, h);

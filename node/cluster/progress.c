@@ -4,7 +4,6 @@
 // A sound directory is never taken for a copy, because a count is sent only once it is synced. The file is
 // written in place, and no record crosses a sector. Losing a record only means that a copy may go unnoticed.
 #include "node/base/crc32c.h"
-#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/cluster/cluster.h"
@@ -234,7 +233,7 @@ static bool is_needed(struct cluster *n)
     if (n->peers) {
         peer_net_each(n->peers, note_member, &has_peers);
     }
-    return has_peers && feature_is_enabled(FEATURE_PROGRESS_COUNTS, n->identity.level);
+    return has_peers;
 }
 
 uint64_t progress_turn(struct cluster *n, struct exec *thread, uint64_t now_ns)

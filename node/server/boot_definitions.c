@@ -4,7 +4,6 @@
 // Listeners stay closed until the import has ended, so that the first client finds its user and its queues.
 // In a new cluster the import waits for all listed nodes, because a queue is placed on the nodes that are
 // members when it is declared. During a rolling upgrade it waits for the last node, and clients do not.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/base/units.h"
@@ -174,14 +173,8 @@ uint64_t boot_definitions_turn(struct node *n, uint64_t now_ns)
     uint32_t members = 0;
     broker_vhost_each(b, note_vhost, &is_in_use);
     broker_node_each(b, count_node, &members);
-    if (!feature_is_enabled(FEATURE_DEFINITIONS_IMPORT, broker_level(b)) ||
-        (!is_in_use && members < n->config.peers_count)) {
-        if (is_in_use) {
-            let_clients_in(n);
-            d->retry_at_ns =
-                now_ns + retry_longest_ns(RETRY_FAILED);  // An upgrade may take long, and this is not free.
-        }
-        return is_in_use ? d->retry_at_ns : UINT64_MAX;
+    if (!is_in_use && members < n->config.peers_count) {
+        return UINT64_MAX;
     }
     d->is_running = true;
     mgmt_run(n->mgmt, d->request, on_imported, n);

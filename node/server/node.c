@@ -67,8 +67,8 @@ static void store_config_of(struct node *n, struct store_config *out)
         .wal_align = n->config.wal_align,
         .keeps_damaged = is_queue_group,
         .is_wal_apart = !volumes_are_shared(n->config.data_dir, "wal", "seg"),
+        // The store is also written below the floor, where an older release must be able to take it back.
         .keeps_in_place = feature_is_enabled(FEATURE_SEGMENTS_IN_PLACE, n->cluster.identity.level),
-        .has_offers = feature_is_enabled(FEATURE_SNAPSHOT_OFFERS, n->cluster.identity.level),
         .records_replaced = feature_is_enabled(FEATURE_REPLACED_ENTRIES, n->cluster.identity.level),
         .random = seed,
         .must_exist = !identity_is_blank(&n->cluster.identity),

@@ -223,7 +223,7 @@ static void make_sessions(struct node_worker *w)
     };
     w->sessions = session_service_create(&c);
     atomic_store_explicit(&w->shared_sessions, w->sessions, memory_order_release);
-    host_on_frames(w->host, FRAME_COURIER_LEGACY, FRAME_COURIER, on_courier_frame, w->sessions);
+    host_on_frames(w->host, FRAME_COURIER, FRAME_COURIER, on_courier_frame, w->sessions);
     w->courier_watcher = (struct host_watcher){
         .node_state = on_courier_node_state, .lane_reset = on_courier_lane_reset, .ctx = w->sessions};
     host_watch(w->host, &w->courier_watcher);

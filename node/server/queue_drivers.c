@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/queue_drivers.h"
-#include "node/base/feature.h"
 #include "node/broker/nodes.h"
 #include "node/broker/placement/queue_grant.h"
 #include "node/broker/placement/replicas.h"
@@ -92,10 +91,7 @@ static struct queue_peer describe_node(void *ctx, uint32_t node_id)
                                    .is_draining = known != NULL && known->is_draining,
                                    .is_leaving = known != NULL && known->is_leaving};
     }
-    const struct broker_node *successor = feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(w->broker))
-                                              ? NULL
-                                              : broker_node_successor(w->broker, node_id);
-    return (struct queue_peer){.is_retired = true, .successor = successor != NULL ? successor->node_id : 0};
+    return (struct queue_peer){.is_retired = true};
 }
 
 static uint32_t cluster_level(void *ctx)

@@ -5,7 +5,6 @@
 #include "consensus/host/host_slow.h"
 #include "consensus/peer/traffic.h"
 #include "consensus/wal/probe.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
@@ -128,7 +127,7 @@ static uint64_t measure_disk(struct node *n, const struct survey *s, uint64_t no
     }
     const uint64_t wal_ns = max_u64(age_ns, idle_ns < SYNC_VALID_MS * NS_PER_MS ? took_ns : 0);
     // Of two nodes, neither can step back.
-    if (s->members <= 2 || !feature_is_enabled(FEATURE_SLOW_NODES, n->workers[0].level)) {
+    if (s->members <= 2) {
         return wal_ns;
     }
     const uint64_t pause_ns = min_u64(s->probe_ns, PROBE_MS * NS_PER_MS);
@@ -261,8 +260,7 @@ static void judge(struct node *n, const struct survey *s, uint64_t now_ns)
         .peers = (const void *)s->peers->ptr,
         .peers_count = (uint32_t)(s->peers->len / sizeof(struct slow_peer)),
         .is_disk_stalled = watched_part(n, write_ns, now_ns) >= STALL_NS,
-        .judges_only_stalled_disk =
-            !n->config.steps_back_when_slow || !feature_is_enabled(FEATURE_SLOW_NODES, n->workers[0].level),
+        .judges_only_stalled_disk = !n->config.steps_back_when_slow,
     };
     const struct slow_report before = n->cluster.slowness.report, *after = &n->cluster.slowness.report;
     slowness_judge(&n->cluster.slowness, &view, now_ns);

@@ -4,7 +4,6 @@
 // replicas depose it as if it were unreachable. A node that cannot open or read its files reports a stall
 // too, and one that has stepped back (slow_nodes.h) is treated alike.
 #include "node/server/stream_stalls.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
@@ -66,12 +65,9 @@ static struct node_stall *obtain(struct stream_stalls *stalls, uint32_t node_id)
     return added;
 }
 
-static void judge(const struct check *c, uint32_t node_id, const char *name, uint64_t wal_age_ms,
-                  uint64_t stream_age_ms, const struct slow_report *slowness)
+static void judge(const struct check *c, uint32_t node_id, const char *name, uint64_t age_ms,
+                  const struct slow_report *slowness)
 {
-    // An earlier release does not say whether its WAL is slower than the others.
-    const bool has_verdicts = feature_is_enabled(FEATURE_SLOW_NODES, c->node->workers[0].level);
-    const uint64_t age_ms = has_verdicts ? stream_age_ms : max_u64(wal_age_ms, stream_age_ms);
     struct node_stall *known = obtain(&c->node->drivers.stalls, node_id);
     const bool was_avoided = known->is_stalled || known->is_slow;
     const bool is_recent = known->began_ns != 0 && c->now_ns < known->began_ns + RECENT_MS * NS_PER_MS;
@@ -92,7 +88,7 @@ static void judge(const struct check *c, uint32_t node_id, const char *name, uin
 static void judge_peer(void *ctx, const struct peer_info *p)
 {
     if (p->node_id != 0 && p->verdict == NODE_ALIVE) {
-        judge(ctx, p->node_id, p->name, p->beat.wal_age_ms, p->beat.stream_age_ms, &p->beat.slowness);
+        judge(ctx, p->node_id, p->name, p->beat.stream_age_ms, &p->beat.slowness);
     }
 }
 
@@ -104,6 +100,6 @@ void stream_stalls_turn(struct node *n, uint64_t now_ns)
     n->drivers.stalls.check_at_ns = now_ns + CHECK_MS * NS_PER_MS;
     struct check c = {.node = n, .now_ns = now_ns};
     peer_net_each(n->cluster.peers, judge_peer, &c);
-    judge(&c, n->cluster.identity.node_id, n->config.node_name, wal_thread_age_ns(n->wal) / NS_PER_MS,
-          drivers_unusable_ns(n) / NS_PER_MS, &n->cluster.slowness.report);
+    judge(&c, n->cluster.identity.node_id, n->config.node_name, drivers_unusable_ns(n) / NS_PER_MS,
+          &n->cluster.slowness.report);
 }

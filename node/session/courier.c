@@ -173,11 +173,6 @@ static void release(struct carrier *c, struct carrier_packet *carried)
     packet_free(p);
 }
 
-static uint32_t cluster_level(struct carrier *c)
-{
-    return session_service_level(service_of(c));
-}
-
 // ---- from other nodes ---------------------------------------------------------------------------
 
 static bool receive(struct carrier *c, const struct carrier_arrival *a)
@@ -194,14 +189,12 @@ static bool receive(struct carrier *c, const struct carrier_arrival *a)
 static const struct carrier_service COURIER = {
     .lane = LANE_SESSION,
     .type = FRAME_COURIER,
-    .legacy_type = FRAME_COURIER_LEGACY,
     .part_bytes = 128 << 10,
     .arriving_bytes_max = LIMIT_MESSAGE_BYTES_MAX + (16 << 20),
     .keeps_payloads = true,
     .describe = describe,
     .release = release,
     .receive = receive,
-    .cluster_level = cluster_level,
 };
 
 void courier_init(struct session_service *s)

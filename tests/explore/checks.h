@@ -7,4 +7,4 @@ void check_output(uint32_t n, const struct consensus_out *out);  // After the ho
 void check_new_packet(const struct packet *p);
 void check_leaving_packet(const struct packet *p);  // When nothing gates it any more.
 void check_disks(void);                             // After a disk has changed.
-void check_lease_holders(void);                     // After a lease was granted.
+void check_lease_holders(void);                     // After a lease was used.

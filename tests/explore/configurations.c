@@ -8,7 +8,7 @@
 #define SLOW_DISKS (MOVE_BIT(STALL) | MOVE_BIT(RESUME))
 #define ELECTIONS (MOVE_BIT(CAMPAIGN) | MOVE_BIT(TIMEOUT))
 #define CHANGES (MOVE_BIT(ADD) | MOVE_BIT(PROMOTE) | MOVE_BIT(REMOVE))
-#define LEASES (MOVE_BIT(ASK_LEASE) | MOVE_BIT(GRANT_LEASE) | MOVE_BIT(WAIT))
+#define LEASES (MOVE_BIT(ASK_LEASE) | MOVE_BIT(USE_LEASE) | MOVE_BIT(WAIT))
 
 const struct configuration configurations[] = {
     // Every kind of departure, on three members and a spare node.

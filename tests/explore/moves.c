@@ -72,6 +72,7 @@ static void offer_requests(struct offers *offers, uint32_t leader, const struct 
     offer(offers, MOVE_READ, leader, 0);
     offer(offers, MOVE_STEP_DOWN, leader, 0);
     offer(offers, MOVE_ASK_LEASE, leader, 0);
+    offer(offers, MOVE_USE_LEASE, leader, 0);
     for (uint32_t n = 1; n <= shape.nodes; n++) {
         const struct member *member = config_find(config, n);
         if (!member) {
@@ -81,7 +82,6 @@ static void offer_requests(struct offers *offers, uint32_t leader, const struct 
             continue;
         }
         offer(offers, MOVE_REMOVE, leader, n);
-        offer(offers, MOVE_GRANT_LEASE, leader, n);
         if (n != leader) {
             offer(offers, member->is_voter ? MOVE_TRANSFER : MOVE_PROMOTE, leader, n);
             offer(offers, MOVE_RESET, leader, n);  // Only a leader acts on it.
@@ -261,13 +261,11 @@ static void request(struct move move)
     host_execute(move.a, &out);
 }
 
-static void grant_lease(uint32_t leader, uint32_t holder)
+static void use_lease(uint32_t leader)
 {
-    const uint64_t length_ns =
-        raft_ops.grant_lease(state_enter(leader)->replica, holder, state.shared.now_ns);
-    // A replica that has lost its disk serves no reads, although the leader may not know that yet.
-    if (length_ns > 0 && !state.nodes[holder].is_amnesiac) {
-        state.shared.lease_until_ns[holder] = state.shared.now_ns + length_ns;
+    const uint64_t length_ns = raft_ops.lease_left(state_enter(leader)->replica, state.shared.now_ns);
+    if (length_ns > 0) {
+        state.shared.lease_until_ns[leader] = state.shared.now_ns + length_ns;
         check_lease_holders();
     }
 }
@@ -314,8 +312,8 @@ void move_make(struct move move)
     case MOVE_SNAPSHOT:
         host_take_snapshot(move.a);
         break;
-    case MOVE_GRANT_LEASE:
-        grant_lease(move.a, move.b);
+    case MOVE_USE_LEASE:
+        use_lease(move.a);
         break;
     case MOVE_WAIT:
         state.shared.now_ns += CONSENSUS_LEASE_NS * 3 / 5;

@@ -18,7 +18,7 @@
     X(REMOVE, "A removes B")                                                                                 \
     X(SNAPSHOT, "A takes a snapshot")                                                                        \
     X(ASK_LEASE, "A asks for a lease")                                                                       \
-    X(GRANT_LEASE, "A grants a lease to B")                                                                  \
+    X(USE_LEASE, "A relies on its lease")                                                                    \
     X(WAIT, "a little over half a lease passes")                                                             \
     X(TIMEOUT, "timeout at A")                                                                               \
     X(CAMPAIGN, "all doubt their leader for a moment, and A times out")                                      \

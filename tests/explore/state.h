@@ -77,7 +77,7 @@ struct node {
 
 struct shared {
     uint64_t now_ns;
-    uint64_t lease_until_ns[NODES_MAX + 1];  // By node: the end of the lease that it was granted.
+    uint64_t lease_until_ns[NODES_MAX + 1];  // By node: the end of the lease on which it relies.
     struct log committed;                    // What any replica has ever taken for committed.
     uint8_t leaders[TERMS_MAX];              // By term.
     uint8_t reads_asked;

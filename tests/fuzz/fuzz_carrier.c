@@ -5,14 +5,13 @@
 #include "tests/fuzz/fuzz_main.h"
 #include "tests/unit/node/cluster/carrier_services.h"
 
-static const enum frame_type TYPES[8] = {FRAME_STREAM_LEGACY,  FRAME_STREAM,      FRAME_SESSION_FIRST,
-                                         FRAME_SESSION_TAKEN,  FRAME_SESSION_NEW, FRAME_SESSION_LAST,
-                                         FRAME_COURIER_LEGACY, FRAME_COURIER};
+static const enum frame_type TYPES[8] = {FRAME_STREAM,        FRAME_STREAM,      FRAME_SESSION_FIRST,
+                                         FRAME_SESSION_TAKEN, FRAME_SESSION_NEW, FRAME_SESSION_LAST,
+                                         FRAME_COURIER,       FRAME_COURIER};
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     services_start();
-    services.is_fourth_level = size % 2;
     for (struct reader r = reader_of(span_of(data, size)); reader_left(&r) > 0 && !r.is_bad;) {
         const uint8_t choice = reader_u8(&r);
         const struct span envelope = reader_str8(&r), raw = reader_str8(&r);

@@ -295,7 +295,6 @@ struct sim {
     uint64_t segment_reach;
     uint32_t harvest_groups;
     uint64_t in_place_from;  // The start of a node from which it keeps WAL files as segments, as after an upgrade.
-    uint64_t offers_from;    // Likewise for offering snapshots.
     uint64_t removal_piece;
     uint32_t layout;  // An enum sim_layout.
 };

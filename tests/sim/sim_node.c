@@ -386,7 +386,6 @@ static bool node_open(struct sim_node *n, struct found *found)
         .segment_reach = s->segment_reach,
         .harvest_groups = s->harvest_groups,
         .keeps_in_place = n->incarnation >= s->in_place_from,
-        .has_offers = n->incarnation >= s->offers_from,
         .records_replaced = true,
         .removal_piece = s->removal_piece,
         .random = rng_next(&n->rng),

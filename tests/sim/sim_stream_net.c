@@ -111,16 +111,9 @@ static enum rc send_frame(struct net *net, uint32_t node, enum net_lane lane, en
     return RC_OK;
 }
 
-// One node is always sent the layout of 0.2.0, so that both layouts meet every kind of fault.
-static uint32_t level_of(struct net *net, uint32_t node)
-{
-    (void)net;
-    return node == 2 ? NET_LEVEL_WORKER_LINKS : NET_LEVEL_OWN;
-}
-
 void world_net_init(struct world_worker *worker)
 {
-    worker->net = (struct net){.send = send_frame, .level = level_of};
+    worker->net = (struct net){.send = send_frame};
 }
 
 static bool can_talk(const struct world *w, uint32_t a, uint32_t b)

@@ -263,7 +263,6 @@ static void draw_world(struct sim *s, uint64_t seed, const struct sim_app *app)
     // By the seed alone: the draws of older seeds stay what they are.
     s->harvest_groups = (uint32_t)(seed % 4);
     s->in_place_from = seed % 5 == 0 ? 3 : 0;
-    s->offers_from = seed % 10 == 0 ? 3 : 0;
     s->layout = (uint32_t)(seed / 11 % SIM_LAYOUTS);
     s->removal_piece = seed % 3 == 0 ? 0 : 1000 << seed % 5;
     s->segment_reach = seed % 3 == 0 ? 0 : 4096u << (seed / 3 % 6);

@@ -139,7 +139,7 @@ void queue_probes_answer(struct queue_replica *r)
     }
     queue_unused_renew(r);
     const bool is_empty = looks_empty(r);
-    const uint64_t lease_ns = is_empty ? group_grant_lease(r->handle, r->service->config.node_id) : 0;
+    const uint64_t lease_ns = is_empty ? group_lease_left_ns(r->handle) : 0;
     struct list round;
     list_init(&round);
     list_splice(&round, &serving->probing);

@@ -166,11 +166,6 @@ static void release(struct carrier *c, struct carrier_packet *carried)
     packet_free(container_of(carried, struct stream_packet, carried));
 }
 
-static uint32_t cluster_level(struct carrier *c)
-{
-    return service_of(c)->config.cluster_level(service_of(c)->config.ctx);
-}
-
 static bool is_full(const struct carrier_link *link)
 {
     return link->metered_bytes > LINK_FULL_BYTES;
@@ -287,7 +282,6 @@ static bool receive(struct carrier *c, const struct carrier_arrival *a)
 static const struct carrier_service STREAMS = {
     .lane = LANE_BULK,
     .type = FRAME_STREAM,
-    .legacy_type = FRAME_STREAM_LEGACY,
     .part_bytes = 1 << 20,
     .arriving_bytes_max = CHUNK_BYTES_MAX,
     .keeps_payloads = true,
@@ -295,7 +289,6 @@ static const struct carrier_service STREAMS = {
     .describe = describe,
     .release = release,
     .receive = receive,
-    .cluster_level = cluster_level,
 };
 
 void stream_links_init(struct stream_service *s)

@@ -192,7 +192,7 @@ void *stream_driver_create(enum queue_type type, const struct queue_driver_env *
                                        .lane_writable = on_lane_writable,
                                        .ctx = d->service};
     host_watch(env->host, &d->watcher);
-    host_on_frames(env->host, FRAME_STREAM_LEGACY, FRAME_STREAM, on_frame, d->service);
+    host_on_frames(env->host, FRAME_STREAM, FRAME_STREAM, on_frame, d->service);
     atomic_store_explicit(&d->shared->shared_services[env->worker], d->service, memory_order_release);
     return d;
 }

@@ -16,11 +16,7 @@ struct notices {
 
 static void send_notice(const struct stream *st, struct stream_address to)
 {
-    struct stream_service *s = st->service;
-    struct net *net = s->config.net;
-    if (to.node == s->config.node_id || net->level == NULL || net->level(net, to.node) >= NET_LEVEL_PASSING) {
-        packet_send_head(s, to, &(struct stream_head_wire){.kind = PACKET_MOVING, .stream = st->id});
-    }
+    packet_send_head(st->service, to, &(struct stream_head_wire){.kind = PACKET_MOVING, .stream = st->id});
 }
 
 static bool is_first(struct notices *n, struct stream_address to)

@@ -459,9 +459,7 @@ void queue_lanes_reset(struct queue_lanes *l, uint32_t node)
     }
     carrier_reset(&l->carrier, node, 0);
     // Each worker says it, because each has a connection of its own, which can be replaced alone.
-    if (!l->net->level || l->net->level(l->net, node) >= NET_LEVEL_SESSION_NEW) {
-        struct batch *b = batch_take(l);
-        b->type = FRAME_SESSION_NEW;
-        carrier_send(carrier_link(&l->carrier, node), &b->packet);
-    }
+    struct batch *b = batch_take(l);
+    b->type = FRAME_SESSION_NEW;
+    carrier_send(carrier_link(&l->carrier, node), &b->packet);
 }

@@ -23,7 +23,6 @@ static struct peer_hello make_hello(const char *name, uint8_t tag)
         .node_id = tag,
         .incarnation = 10u + tag,
         .list_hash = 99,
-        .feature_level = 3,
         .nonce = {tag, 1, 2, 3},
     };
     snprintf(h.name, sizeof(h.name), "%s", name);

@@ -291,17 +291,6 @@ START_TEST(many_small_backlogs_are_not_all_sent_again_when_the_flush_is_far_behi
 }
 END_TEST
 
-START_TEST(everything_is_sent_unless_both_ends_have_reached_the_level)
-{
-    miss(100, 10);
-    restart(3);
-    s->nodes[_i == 0 ? 0 : 2].store->shared_has_offers = false;
-    ck_assert_uint_eq(entries_received(), status(1, 0).snapshot);
-    ck_assert_uint_eq(log_at(3, 0)->snapshot->segment->kind, SEGMENT_INSTALLED);
-    check_caught_up();
-}
-END_TEST
-
 START_TEST(an_entry_that_only_the_leader_still_reads_is_not_missed)
 {
     depth = 100;
@@ -772,7 +761,6 @@ int main(void)
     tcase_add_loop_test(t, a_member_whose_flush_is_far_behind_keeps_only_a_large_backlog, 0, 2);
     tcase_add_test(t, a_restart_does_not_inflate_the_size_of_a_backlog_in_the_wal);
     tcase_add_test(t, many_small_backlogs_are_not_all_sent_again_when_the_flush_is_far_behind);
-    tcase_add_loop_test(t, everything_is_sent_unless_both_ends_have_reached_the_level, 0, 2);
     tcase_add_test(t, an_entry_that_only_the_leader_still_reads_is_not_missed);
     tcase_add_loop_test(t, an_uncommitted_tail_is_replaced, 0, 2);
     tcase_add_loop_test(t, power_may_fail_at_every_disk_operation, 0, 2);

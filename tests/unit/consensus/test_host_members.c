@@ -64,13 +64,14 @@ static void make_many_groups_behind(void)
 
 START_TEST(more_snapshots_than_are_sent_at_a_time_wait_without_polling)
 {
-    s->offers_from = UINT64_MAX;  // With offers, all of these would be sent at once.
+    enum { SENDS = 8 };
     make_many_groups_behind();
+    s->nodes[0].host->snap_sends_max = SENDS;
     restart(3);
     for (int ms = 0; ms < 5000 && s->nodes[0].host->snap_sends_count == 0; ms++) {
         run_ms(1);
     }
-    ck_assert_uint_le(map_count(&s->nodes[0].host->retry_map), HOST_SNAPSHOT_SENDS);
+    ck_assert_uint_le(map_count(&s->nodes[0].host->retry_map), SENDS);
     run_ms(1000);
     for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
         ck_assert_uint_gt(status(3, i).snapshot, 0);

@@ -214,13 +214,12 @@ START_TEST(a_new_control_link_ends_the_bulk_link_that_workers_may_have_shared)
 }
 END_TEST
 
-START_TEST(the_bulk_lane_is_lent_only_on_a_direct_path_to_a_node_that_accepts_it)
+START_TEST(the_bulk_lane_is_lent_only_on_a_direct_path)
 {
     pair_start();
     struct peer *p = peer_find(nodes[0].net, nodes[1].self.name);
-    p->hello.feature_level = _i & 1 ? NET_LEVEL_WORKER_BULK : NET_LEVEL_WORKER_BULK - 1;
-    p->path.bridge = _i & 2 ? 3 : 0;
-    ck_assert(peer_net_lends(nodes[0].net, 2, LANE_BULK) == (_i == 1));
+    p->path.bridge = _i ? 3 : 0;
+    ck_assert(peer_net_lends(nodes[0].net, 2, LANE_BULK) == (_i == 0));
     ck_assert(peer_net_lends(nodes[0].net, 2, LANE_LOG) && !peer_net_lends(nodes[0].net, 2, LANE_CONTROL));
     p->path.bridge = 0;
 }
@@ -240,7 +239,7 @@ int main(void)
     tcase_add_test(c, buffers_shrink_after_a_burst_while_small_frames_go_on);
     tcase_add_loop_test(c, a_broken_connection_is_read_only_until_the_next_one_is_open, LANE_LOG, LANE_COUNT);
     tcase_add_test(c, a_new_control_link_ends_the_bulk_link_that_workers_may_have_shared);
-    tcase_add_loop_test(c, the_bulk_lane_is_lent_only_on_a_direct_path_to_a_node_that_accepts_it, 0, 4);
+    tcase_add_loop_test(c, the_bulk_lane_is_lent_only_on_a_direct_path, 0, 2);
     suite_add_tcase(s, c);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);

@@ -64,9 +64,9 @@ static void ask_for_lease(void)
     cl_out(&cluster, 1, &out, NULL);
 }
 
-static uint64_t grant(uint32_t node)
+static uint64_t lease_left(void)
 {
-    return raft_ops.grant_lease(cluster.nodes[1].r, node, cluster.now);
+    return raft_ops.lease_left(cluster.nodes[1].r, cluster.now);
 }
 
 static void renew(void)
@@ -101,44 +101,22 @@ static void expect_commit_only_after_the_lease(uint32_t leader)
 START_TEST(a_lease_counts_from_the_question_and_needs_a_majority)
 {
     ask_for_lease();
-    ck_assert_uint_eq(grant(1), 0);
+    ck_assert_uint_eq(lease_left(), 0);
     cluster.now += 1000;
     settle();
-    ck_assert_uint_eq(grant(1), CONSENSUS_LEASE_NS - 1000);
+    ck_assert_uint_eq(lease_left(), CONSENSUS_LEASE_NS - 1000);
     cluster.now += CONSENSUS_LEASE_NS;
-    ck_assert_uint_eq(grant(1), 0);
+    ck_assert_uint_eq(lease_left(), 0);
 }
 END_TEST
 
 START_TEST(a_leaders_own_lease_delays_no_commit)
 {
     renew();
-    ck_assert_uint_gt(grant(1), 0);
+    ck_assert_uint_gt(lease_left(), 0);
     cut_node = 3;
     propose();
     ck_assert_uint_eq(status_of(1).commit, 2);
-}
-END_TEST
-
-START_TEST(a_commit_waits_for_a_follower_with_a_lease)
-{
-    renew();
-    ck_assert_uint_gt(grant(3), 0);
-    cut_node = 3;
-    propose();
-    expect_commit_only_after_the_lease(1);
-}
-END_TEST
-
-START_TEST(a_follower_that_holds_a_commit_back_gets_no_more_time)
-{
-    renew();
-    ck_assert_uint_gt(grant(3), 0);
-    cluster.nodes[3].is_sync = false;
-    propose();
-    renew();
-    ck_assert_uint_eq(grant(3), 0);
-    ck_assert_uint_gt(grant(2), 0);
 }
 END_TEST
 
@@ -146,7 +124,7 @@ START_TEST(a_new_leader_waits_out_a_lease_that_only_its_voter_knows)
 {
     cut_node = 2;
     renew();
-    ck_assert_uint_gt(grant(3), 0);
+    ck_assert_uint_gt(lease_left(), 0);
     cut_node = 0;
     transfer_to_node_2();
     expect_commit_only_after_the_lease(2);
@@ -160,16 +138,16 @@ START_TEST(a_new_leader_does_not_wait_if_there_was_no_lease)
 }
 END_TEST
 
-START_TEST(removing_a_follower_waits_out_its_lease)
+START_TEST(a_change_of_members_ends_the_lease_and_waits_it_out)
 {
     renew();
-    ck_assert_uint_gt(grant(3), 0);
+    ck_assert_uint_gt(lease_left(), 0);
     struct consensus_out out;
     const struct member_change removal = {.kind = MEMBER_REMOVE, .member.replica_id = 3};
     ck_assert_int_eq(raft_ops.change_members(cluster.nodes[1].r, &removal, cluster.now, &out), RC_OK);
     cl_out(&cluster, 1, &out, NULL);
     settle();
-    ck_assert_uint_eq(grant(1), 0);
+    ck_assert_uint_eq(lease_left(), 0);
     expect_commit_only_after_the_lease(1);
 }
 END_TEST
@@ -180,10 +158,8 @@ int main(void)
     tcase_add_checked_fixture(tests, set_up, tear_down);
     tcase_add_test(tests, a_lease_counts_from_the_question_and_needs_a_majority);
     tcase_add_test(tests, a_leaders_own_lease_delays_no_commit);
-    tcase_add_test(tests, a_commit_waits_for_a_follower_with_a_lease);
-    tcase_add_test(tests, a_follower_that_holds_a_commit_back_gets_no_more_time);
     tcase_add_test(tests, a_new_leader_waits_out_a_lease_that_only_its_voter_knows);
     tcase_add_test(tests, a_new_leader_does_not_wait_if_there_was_no_lease);
-    tcase_add_test(tests, removing_a_follower_waits_out_its_lease);
+    tcase_add_test(tests, a_change_of_members_ends_the_lease_and_waits_it_out);
     return suite_run("raft_lease", tests);
 }

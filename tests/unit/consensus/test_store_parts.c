@@ -11,13 +11,12 @@ enum { BODY = 2000, PART_BYTES = 16 << 10, PIECE_ENTRIES = 13 };
 
 static struct glog_snapshot_info info;
 static struct live_range live;
+static bool has_offer;
 
-static void start(uint64_t entries, bool has_offers)
+static void start(uint64_t entries, bool is_offered)
 {
     fixture_init(&fx, 1, 256 << 10, PART_BYTES);
-    if (has_offers) {
-        store_enable_offers(fx.store);
-    }
+    has_offer = is_offered;
     write_hard_state(&fx, 1, 1, 0);
     settle(&fx);
     info = (struct glog_snapshot_info){.index = entries, .term = 1, .config = toy_config(1)};
@@ -51,8 +50,10 @@ static void fill_piece(struct glog_snapshot_write *w, uint64_t first)
 // With `is_given_up`, the transfer is dropped while its last piece is being written.
 static enum rc receive(bool is_given_up)
 {
-    struct glog_keep keep;
-    glog_keep_begin(log_of(&fx, 1), &info, span_of(&live, sizeof(live)), 0, &keep);
+    struct glog_keep keep = {.epoch = log_of(&fx, 1)->epoch};
+    if (has_offer) {
+        glog_keep_begin(log_of(&fx, 1), &info, span_of(&live, sizeof(live)), 0, &keep);
+    }
     enum rc rc = RC_OK;
     for (uint64_t first = 1; first <= info.index && rc == RC_OK; first += PIECE_ENTRIES) {
         bool is_done = false;
@@ -133,7 +134,7 @@ START_TEST(what_was_received_is_not_merged_for_being_small)
 }
 END_TEST
 
-START_TEST(below_the_level_it_is_one_segment_of_which_at_most_an_eighth_is_copied)
+START_TEST(without_an_offer_it_is_one_segment_of_which_at_most_an_eighth_is_copied)
 {
     start(400, false);
     ck_assert_int_eq(receive(false), RC_OK);
@@ -222,7 +223,7 @@ int main(void)
     tcase_set_timeout(t, 240);
     tcase_add_test(t, space_comes_free_as_a_received_backlog_drains);
     tcase_add_test(t, what_was_received_is_not_merged_for_being_small);
-    tcase_add_test(t, below_the_level_it_is_one_segment_of_which_at_most_an_eighth_is_copied);
+    tcase_add_test(t, without_an_offer_it_is_one_segment_of_which_at_most_an_eighth_is_copied);
     tcase_add_test(t, a_part_that_was_compacted_counts_while_its_head_is_still_there);
     tcase_add_test(t, parts_that_could_not_be_removed_do_not_replace_the_own_log);
     tcase_add_loop_test(t, a_power_cut_or_an_error_at_any_step_leaves_all_or_nothing, 0, 4);

@@ -99,7 +99,6 @@ static void put_snapshot(struct buf *to, const struct glog_snapshot_info *info, 
 // Receives a snapshot in parts of five entries. All entries are live, and nothing goes to the WAL yet.
 static void receive(uint64_t index, uint64_t kept)
 {
-    store_enable_offers(fx.store);
     fx.store->part_bytes = 5 * BODY;
     const struct glog_snapshot_info info = {.index = index, .term = NEW_TERM, .config = toy_config(GROUP)};
     const struct live_range live = {1, index};

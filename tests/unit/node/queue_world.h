@@ -203,10 +203,9 @@ void group_lease_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *do
 {
     group_read_barrier(g, timeout_ns, done, ctx);
 }
-uint64_t group_grant_lease(struct group *g, uint32_t node_id)
+uint64_t group_lease_left_ns(struct group *g)
 {
     (void)g;
-    (void)node_id;
     return 0;
 }
 bool group_has_used_share(const struct group *g)

@@ -18,7 +18,6 @@ struct side {
     struct list wire;     // Frames to the other side, oldest first.
     bool is_cut, is_full;
     uint32_t renewed;     // Times it heard of a new connection.
-    uint32_t other_level; // Of the other side's program.
     struct list items;    // Bodies received, as struct wire_frame.
 };
 
@@ -39,12 +38,6 @@ static enum rc wire_send(struct net *n, uint32_t node, enum net_lane lane, enum 
     }
     wire_put(&s->wire, type, envelope, raw, raw_count);
     return RC_OK;
-}
-
-static uint32_t wire_level(struct net *n, uint32_t node)
-{
-    (void)node;
-    return container_of(n, struct side, net)->other_level;
 }
 
 static void receive(struct queue_service *q, struct span items)
@@ -70,7 +63,7 @@ static void setup(void)
 {
     for (uint32_t i = 0; i < 2; i++) {
         struct side *s = &sides[i];
-        *s = (struct side){.net = {.send = wire_send, .level = wire_level}, .other_level = NET_LEVEL_OWN};
+        *s = (struct side){.net = {.send = wire_send}};
         s->lanes.net = &s->net;
         s->lanes.budget = &s->budget;
         s->lanes.node = i + 1;
@@ -344,20 +337,6 @@ START_TEST(many_sessions_on_a_narrow_link_start_no_more_runs_than_the_receiver_t
 }
 END_TEST
 
-// A node of an older program: it would be waited for until the connection ends.
-START_TEST(parts_for_a_node_that_gives_no_answers_do_not_wait_for_them)
-{
-    sides[0].other_level = NET_LEVEL_SESSION_TAKEN - 1;
-    add_large(bulky);
-    turn(0);
-    ck_assert_uint_ge(wire_bytes(0), LARGE);
-    ck_assert_uint_eq(stuck(&sides[0].lanes, 1), 0);
-    ck_assert_uint_eq(stuck(&sides[0].lanes, 1 + QUEUE_TAKEN_TIMEOUT_NS), 0);
-    arrive(0);
-    check_large();
-}
-END_TEST
-
 START_TEST(a_node_that_takes_no_part_for_half_a_minute_is_named_and_one_that_takes_some_is_not)
 {
     enum { START = 1000 };
@@ -458,11 +437,6 @@ START_TEST(a_new_connection_says_so_once_also_when_it_is_full_at_first_or_breaks
         (void)arrive(0);
         ck_assert_uint_eq(sides[1].renewed, 1);
     }
-    sides[0].other_level = NET_LEVEL_SESSION_NEW - 1;
-    queue_lanes_reset(&sides[0].lanes, 2);
-    turn(0);
-    (void)arrive(0);
-    ck_assert_uint_eq(sides[1].renewed, 1);
     ck_assert(!queue_lanes_have_work(&sides[0].lanes));
 }
 END_TEST
@@ -518,7 +492,6 @@ int main(void)
     tcase_add_test(t, an_answer_that_is_lost_with_its_connection_is_given_again);
     tcase_add_test(t, an_answer_without_a_connection_is_kept_until_there_is_one);
     tcase_add_test(t, an_answer_for_an_earlier_connection_says_nothing_of_the_new_one);
-    tcase_add_test(t, parts_for_a_node_that_gives_no_answers_do_not_wait_for_them);
     tcase_add_test(t, a_node_that_takes_no_part_for_half_a_minute_is_named_and_one_that_takes_some_is_not);
     tcase_add_test(t, over_a_line_too_slow_for_its_time_a_lane_begins_anew_less_often_each_time_until_something_is_taken);
     tcase_add_test(t, a_large_delivery_that_still_comes_is_known_to_move_and_one_that_stands_still_is_not);

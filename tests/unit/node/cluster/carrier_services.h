@@ -14,8 +14,6 @@ static struct {
     struct stream_service *streams;
     struct session session;
     struct reply_consumer consumer;
-    uint32_t peer_level;
-    bool is_fourth_level;
     enum frame_type sent_type;  // Of the last frame that was sent.
     struct buf sent_envelope;
     uint32_t deliveries;
@@ -41,14 +39,9 @@ static size_t services_queued(struct net *n, uint32_t node, enum net_lane lane)
     return 0;
 }
 
-static uint32_t services_peer_level(struct net *n, uint32_t node)
-{
-    return services.peer_level;
-}
-
 static uint32_t services_cluster_level(void *ctx)
 {
-    return services.is_fourth_level ? CLUSTER_LEVEL_FOURTH : CLUSTER_LEVEL_THIRD;
+    return CLUSTER_LEVEL_OWN;
 }
 
 static uint32_t services_worker_of(void *ctx, uint64_t stream)
@@ -86,12 +79,8 @@ static bool services_deliver(struct reply_consumer *c, const struct queue_messag
 static void services_start(void)
 {
     memset(&services, 0, sizeof(services));
-    services.net = (struct net){.send = services_send,
-                                .is_connected = services_is_connected,
-                                .queued = services_queued,
-                                .level = services_peer_level};
-    services.peer_level = NET_LEVEL_OWN;
-    services.is_fourth_level = true;
+    services.net =
+        (struct net){.send = services_send, .is_connected = services_is_connected, .queued = services_queued};
     budget_init(&services.budget);
     stub_init();
     stub.nodes_count = 2;
@@ -163,14 +152,7 @@ static inline void example_pack(const Cluster__CarrierFrame *e, struct buf *to)
     cluster__carrier_frame__pack(e, buf_extend(to, cluster__carrier_frame__get_packed_size(e)));
 }
 
-// The envelope of a stream packet, as release 0.2.0 declares it.
-struct released_stream_envelope {
-    uint8_t kind, outcome, flag, from_worker, to_worker, reserved[3];
-    uint64_t stream, client, sequence, epoch, index, index_epoch, commit, last, round, value;
-    uint32_t bytes, position;
-};
-
-enum { EXAMPLES = 6, EXAMPLE_STREAM_LEGACY = 0, EXAMPLE_STREAM, EXAMPLE_REPLY_LEGACY, EXAMPLE_REPLY };
+enum { EXAMPLES = 4, EXAMPLE_STREAM = 0, EXAMPLE_REPLY };
 #define EXAMPLE_RAW "propsbody"
 
 // Appends the envelope of a valid frame whose raw area is EXAMPLE_RAW, and returns its type.
@@ -178,12 +160,6 @@ static inline enum frame_type example_frame(int example, struct buf *to)
 {
     static uint8_t key[REPLY_KEY_BYTES];
     Cluster__CarrierFrame e = CLUSTER__CARRIER_FRAME__INIT;
-    if (example == EXAMPLE_STREAM_LEGACY) {
-        const struct released_stream_envelope query = {
-            PACKET_QUERY, 0, 1, 3, STREAM_OWNER, {0}, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 9, 0};
-        buf_bytes(to, &query, sizeof(query));
-        return FRAME_STREAM_LEGACY;
-    }
     if (example == EXAMPLE_STREAM) {
         Cluster__StreamHead query = {PROTOBUF_C_MESSAGE_INIT(&cluster__stream_head__descriptor),
                                      PACKET_QUERY,
@@ -204,12 +180,6 @@ static inline enum frame_type example_frame(int example, struct buf *to)
         e.stream = &query;
         example_pack(&e, to);
         return FRAME_STREAM;
-    }
-    if (example == EXAMPLE_REPLY_LEGACY) {
-        buf_bytes(to, "\0\x23\0\0\0\0\0\0\0\1", 10);  // Worker 0, 35 bytes, offset 0, a reply.
-        buf_bytes(to, key, sizeof(key));
-        buf_bytes(to, "\1/\2rk\5\0\0\0" EXAMPLE_RAW, 18);
-        return FRAME_COURIER_LEGACY;
     }
     if (example == EXAMPLE_REPLY) {
         Cluster__CourierHead reply = CLUSTER__COURIER_HEAD__INIT;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/session node/queue/fifo node/base consensus consensus/raft consensus/solo consensus/wal
-// The carrier's frames: both layouts, damaged ones, the bounds of reassembly, and their turns at a full lane.
+// The carrier's frames: good ones, damaged ones, the bounds of reassembly, and their turns at a full lane.
 // test_queue_lane.c has runs, and test_session_cluster.c has packets that wait for a link.
 #include "tests/unit/node/cluster/carrier_services.h"
 #include "tests/unit/suite.h"
@@ -42,26 +42,12 @@ static bool receive(enum frame_type type, const Cluster__CarrierFrame *e, size_t
     return bad_frames() == before;
 }
 
-// ---- layouts ----
+// ---- good frames ----
 
-START_TEST(the_released_stream_layout_is_sent_until_the_cluster_and_the_peer_are_new)
+START_TEST(a_query_of_a_stream_is_answered)
 {
-    services.is_fourth_level = _i & 1;
-    services.peer_level = _i & 2 ? NET_LEVEL_CARRIER : NET_LEVEL_CARRIER - 1;
-    receive_example(_i & 4 ? EXAMPLE_STREAM : EXAMPLE_STREAM_LEGACY);
+    receive_example(EXAMPLE_STREAM);
     const struct span sent = buf_span(&services.sent_envelope);
-    if ((_i & 3) != 3) {
-        const struct released_stream_envelope refusal = {.kind = PACKET_ANSWER,
-                                                         .outcome = OUTCOME_RETRY,
-                                                         .to_worker = 3,
-                                                         .stream = 11,
-                                                         .client = 12,
-                                                         .sequence = 13,
-                                                         .round = 19};
-        ck_assert_int_eq(services.sent_type, 50);
-        ck_assert(span_equal(sent, span_of(&refusal, sizeof(refusal))));
-        return;
-    }
     ck_assert_int_eq(services.sent_type, FRAME_STREAM);
     Cluster__CarrierFrame *e = cluster__carrier_frame__unpack(NULL, sent.len, sent.ptr);
     ck_assert(e->stream->kind == PACKET_ANSWER && e->stream->to_worker == 3 && e->stream->round == 19);
@@ -69,48 +55,10 @@ START_TEST(the_released_stream_layout_is_sent_until_the_cluster_and_the_peer_are
 }
 END_TEST
 
-START_TEST(a_reply_arrives_the_same_in_both_layouts)
+START_TEST(a_reply_arrives_whole)
 {
-    receive_example(_i ? EXAMPLE_REPLY : EXAMPLE_REPLY_LEGACY);
+    receive_example(EXAMPLE_REPLY);
     ck_assert(span_equal(buf_span(&services.delivered), span_str("rk|props|body")));
-}
-END_TEST
-
-START_TEST(a_released_probe_gets_a_released_answer)
-{
-    services.is_fourth_level = false;
-    static const char probe[] = "\0\x1c\0\0\0\0\0\0\0\2\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\1/\7token678";
-    static const char answer[] = "\7\x0a\0\0\0\0\0\0\0\3token678\1";
-    services_receive(FRAME_COURIER_LEGACY, 0, span_of(probe, sizeof(probe) - 1), span_of(NULL, 0));
-    ck_assert_int_eq(services.sent_type, 96);
-    ck_assert(span_equal(buf_span(&services.sent_envelope), span_of(answer, sizeof(answer) - 1)));
-}
-END_TEST
-
-static void send_to_peer(Cluster__CourierKind kind)
-{
-    Cluster__CourierHead head = CLUSTER__COURIER_HEAD__INIT;
-    head.kind = kind;
-    struct buf payload = {0};
-    ck_assert(courier_send(stub.sessions, 2, 0, &head, &payload));
-    courier_turn(stub.sessions, 0);
-}
-
-START_TEST(a_peer_that_has_not_greeted_yet_is_not_taken_for_an_old_one)
-{
-    services.peer_level = 0;
-    send_to_peer(_i ? CLUSTER__COURIER_KIND__QUOTAS : CLUSTER__COURIER_KIND__MQTT_HELLO);
-    ck_assert_int_eq(services.sent_type, FRAME_COURIER);
-}
-END_TEST
-
-// This node may have to answer a peer before it has applied the new level, or know only its last process.
-START_TEST(a_packet_without_an_old_layout_is_sent_in_the_new_one)
-{
-    services.is_fourth_level = _i;
-    services.peer_level = _i ? NET_LEVEL_CARRIER - 1 : NET_LEVEL_CARRIER;
-    send_to_peer(CLUSTER__COURIER_KIND__MQTT_ANSWER);
-    ck_assert_int_eq(services.sent_type, FRAME_COURIER);
 }
 END_TEST
 
@@ -368,12 +316,8 @@ int main(void)
     TCase *tests = tcase_create("carrier");
     tcase_set_timeout(tests, 60);
     tcase_add_checked_fixture(tests, services_start, teardown);
-    tcase_add_loop_test(tests, the_released_stream_layout_is_sent_until_the_cluster_and_the_peer_are_new, 0,
-                        8);
-    tcase_add_loop_test(tests, a_reply_arrives_the_same_in_both_layouts, 0, 2);
-    tcase_add_test(tests, a_released_probe_gets_a_released_answer);
-    tcase_add_loop_test(tests, a_peer_that_has_not_greeted_yet_is_not_taken_for_an_old_one, 0, 2);
-    tcase_add_loop_test(tests, a_packet_without_an_old_layout_is_sent_in_the_new_one, 0, 2);
+    tcase_add_test(tests, a_query_of_a_stream_is_answered);
+    tcase_add_test(tests, a_reply_arrives_whole);
     tcase_add_loop_test(tests, no_prefix_of_an_envelope_is_delivered_as_the_packet, 0, EXAMPLES);
     tcase_add_loop_test(tests, good_frames_still_work_after_every_flipped_bit, 0, EXAMPLES);
     tcase_add_loop_test(tests, the_fields_of_heads_have_limits, 0, 2);

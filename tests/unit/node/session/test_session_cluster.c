@@ -17,7 +17,6 @@ struct side {
 static struct side sides[2];
 static struct {
     bool is_down;
-    uint32_t level;               // Of both nodes.
     uint32_t full_after;          // If not 0, the lane is full after this many frames.
     uint32_t frames, lost_frame;  // The frame with this number, from 1, is lost.
 } wire;
@@ -60,11 +59,6 @@ static size_t queued(struct net *n, uint32_t node, enum net_lane lane)
     return 0;
 }
 
-static uint32_t level(struct net *n, uint32_t node)
-{
-    return wire.level;
-}
-
 static struct session_service *own_service(void *ctx, uint32_t worker)
 {
     (void)worker;
@@ -78,7 +72,7 @@ static void setup(void)
     for (uint32_t i = 0; i < 2; i++) {
         stub.nodes[i].node_id = sides[i].node_id = i + 1;
         sides[i].net =
-            (struct net){.send = send_frame, .is_connected = is_connected, .queued = queued, .level = level};
+            (struct net){.send = send_frame, .is_connected = is_connected, .queued = queued};
         struct session_service_config config = stub_sessions_config();
         config.cluster.node_id = i + 1;
         config.cluster.net = &sides[i].net;
@@ -90,7 +84,6 @@ static void setup(void)
 
 static void setup_new_layout(void)
 {
-    wire.level = NET_LEVEL_CARRIER;
 }
 
 static void teardown(void)
@@ -172,7 +165,7 @@ START_TEST(a_reply_with_a_lost_part_is_dropped_and_the_next_arrives_whole)
 }
 END_TEST
 
-START_TEST(a_reply_that_has_begun_to_leave_survives_a_new_level_and_a_new_connection)
+START_TEST(a_reply_that_has_begun_to_leave_survives_a_full_lane_and_a_new_connection)
 {
     struct session session;
     ck_assert(connect_to(&session, 0));
@@ -183,7 +176,6 @@ START_TEST(a_reply_that_has_begun_to_leave_survives_a_new_level_and_a_new_connec
     wire.lost_frame = (uint32_t)_i;
     reply(consumer.address, span_of(body, sizeof(body)));
     pass_ms(100);
-    wire.level = wire.level == NET_LEVEL_CARRIER ? NET_LEVEL_FIRST : NET_LEVEL_CARRIER;
     if (wire.lost_frame != 0) {
         session_service_lane_reset(sides[1].service, 1);
     }
@@ -269,7 +261,7 @@ static TCase *tests(const char *name)
     TCase *c = tcase_create(name);
     tcase_add_checked_fixture(c, setup, teardown);
     tcase_add_loop_test(c, a_reply_with_a_lost_part_is_dropped_and_the_next_arrives_whole, 1, 4);
-    tcase_add_loop_test(c, a_reply_that_has_begun_to_leave_survives_a_new_level_and_a_new_connection, 0, 2);
+    tcase_add_loop_test(c, a_reply_that_has_begun_to_leave_survives_a_full_lane_and_a_new_connection, 0, 2);
     tcase_add_test(c, a_reply_waits_for_a_link_but_not_for_ever);
     tcase_add_loop_test(c, an_address_on_an_unreachable_node_counts_as_gone, 0, 2);
     tcase_add_loop_test(c, a_connection_limit_counts_all_nodes_that_are_heard_from, 0, 2);
