@@ -178,7 +178,8 @@ static enum rc on_hello(struct handshake *h, const struct frame *f, struct buf *
         return fail(h, RC_MALFORMED);
     }
     h->own.lane = h->peer.lane;
-    if (h->peer.protocol_max < CLUSTER_LEVEL_FLOOR) {
+    char text[PEER_TEXT_MAX + 1];
+    if (is_too_old(&h->own, &h->peer, text)) {
         // Without a common version it would hang up, and never hear the refusal that names the way forward.
         h->own.protocol_min = PEER_PROTOCOL_MIN;
     }

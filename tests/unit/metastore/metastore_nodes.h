@@ -83,6 +83,7 @@ static struct {
     uint64_t wall_ahead_ms;  // Of the monotonic clock.
     uint64_t frames_sent;
     struct exec *meta;  // Of the nodes that start from now on; NULL: each runs its jobs itself.
+    uint32_t level_floor;  // Likewise.
 } w;
 
 // ---- the stand-in -----------------------------------------------------------------------------------------
@@ -278,6 +279,11 @@ static void on_loaded(void *ctx, uint64_t index)
     tell(ctx, "loaded ");
 }
 
+static bool is_named_early(const struct meta_path *p)
+{
+    return span_starts_with(p->names[0], "early");
+}
+
 static void node_start(uint32_t id, const char *dir, const struct store_group *recovered)
 {
     struct node *n = &w.node[id];
@@ -290,6 +296,7 @@ static void node_start(uint32_t id, const char *dir, const struct store_group *r
         .map_bytes = 1 << 28,
         .node_id = id,
         .workers = WORKERS,
+        .level_floor = w.level_floor,
         .meta = w.meta,
         .post = fake_post,
         .post_ctx = n,
@@ -303,7 +310,8 @@ static void node_start(uint32_t id, const char *dir, const struct store_group *r
     for (uint32_t i = 0; i < WORKERS; i++) {
         ears[id][i] = (struct ear){n, i};
         const struct meta_subscriber s = {
-            .change = on_change, .reset = on_reset, .loaded = on_loaded, .ctx = &ears[id][i]};
+            .change = on_change, .reset = on_reset, .loaded = on_loaded, .ctx = &ears[id][i],
+            .is_needed_below_floor = i == 0 ? is_named_early : NULL};
         metastore_subscribe(n->m, i, &s);
     }
     struct config members = {.count = NODES};

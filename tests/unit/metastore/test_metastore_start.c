@@ -25,6 +25,36 @@ START_TEST(a_new_store_is_told_only_once_a_majority_proves_what_exists)
 }
 END_TEST
 
+START_TEST(below_the_floor_only_selected_changes_are_told_and_at_the_floor_everything)
+{
+    struct answer a;
+    put(&a, 1, 0, "early1", META_IF_ABSENT);
+    pump();
+    put(&a, 1, 0, "q", META_IF_ABSENT);
+    pump();
+    node_stop(3);
+    w.level_floor = CLUSTER_LEVEL_FLOOR;
+    node_start(3, NULL, &(struct store_group){.group = META_GROUP_ID});
+    pass_ms(3000);
+    put(&a, 1, 0, "early2", META_IF_ABSENT);
+    pump();
+    ck_assert_str_eq(w.node[3].told[0], "+early1 +early2 ");
+    ck_assert_str_eq(w.node[3].told[1], "");
+    ck_assert(!metastore_is_current(w.node[3].m, 0));
+    ck_assert_uint_eq(metastore_level(w.node[3].m, 1), CLUSTER_LEVEL_FLOOR);
+
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_raise_level(&c, CLUSTER_LEVEL_FLOOR);
+    a = (struct answer){.node = &w.node[3]};
+    metastore_submit(w.node[3].m, 0, &c, 10000, on_done, &a);
+    pass_ms(100);
+    ck_assert(a.is_there && a.result.rc == RC_OK);
+    ck_assert_str_eq(w.node[3].told[0], "+early1 +early2 reset +early1 +early2 +q loaded ");
+    ck_assert_str_eq(w.node[3].told[1], "+early1 +early2 +q loaded ");
+}
+END_TEST
+
 // Who has a number that was given, and no record, is gone for good; who has a higher one may only not be here yet.
 START_TEST(numbers_are_known_to_be_given_with_what_was_seen_of_them_and_after_a_restart)
 {
@@ -488,6 +518,7 @@ int main(void)
     tcase_set_timeout(t, 60);
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, a_new_store_is_told_only_once_a_majority_proves_what_exists);
+    tcase_add_test(t, below_the_floor_only_selected_changes_are_told_and_at_the_floor_everything);
     tcase_add_test(t, numbers_are_known_to_be_given_with_what_was_seen_of_them_and_after_a_restart);
     tcase_add_test(t, a_restarted_node_serves_what_it_has_without_a_majority);
     tcase_add_test(t, what_precedes_a_change_of_members_is_stored_when_that_is_applied);
