@@ -15,8 +15,8 @@ from injection import needs_strace, slow_syncs
 from installation import Installation
 from volumes import SMALL_WAL
 from waiting import LIMIT_S, wait_until
-from warren import (LEVEL, PREVIOUS_RELEASE, RELEASE_0_7, RELEASE_LEVELS, Cluster, Consumer, Publisher, build,
-                    check_deliveries, release_build, report_time)
+from warren import (LEVEL, PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, check_deliveries,
+                    release_build, report_time)
 
 NODES = ("n1", "n2", "n3")
 NEW_SECRET = "a-new-secret-that-is-long-enough-for-tls"
@@ -124,7 +124,7 @@ def test_it_stops_no_node_unless_all_can_restart(three, installation):
     three.do("stop", "n3")
     assert "waiting for n3@localhost" in refusal(three, "-t", "2")
 
-    for script, complaint in (("echo warren 0.7.0", "older version 0.7.0"), ("true", "not Warren's server"),
+    for script, complaint in (("echo warren 0.8.0", "older version 0.8.0"), ("true", "not Warren's server"),
                               ("echo libx.so is missing >&2; exit 127", "libx.so is missing")):
         installation.replace_server(f"#!/bin/sh\n{script}\n".encode())
         assert complaint in refusal(three)
@@ -276,17 +276,6 @@ def test_it_refuses_a_single_node(single):
     assert "only one node" in refusal(single)
 
 
-def test_it_refuses_a_cluster_of_the_release_before_it():
-    with Cluster(env={"WARREN_BUILD": release_build(RELEASE_0_7)}) as cluster:
-        cluster.env["WARREN_BUILD"] = build
-        assert "n1@localhost runs Warren 0.7.0 or older" in refusal(cluster)
-        cluster.do("stop", "n1")
-        cluster.do("start", "n1")
-        cluster.do("await", "n1")
-        assert "n2@localhost runs Warren 0.7.0 or older" in refusal(cluster)
-        assert cluster.takes_clients("n1") and restarts(cluster) == [0, 0, 0]
-
-
 def test_the_level_rises_as_the_last_node_returns(installation):
     """As in an upgrade without --hold-level. Here the nodes know the level from the start, so it is held
     until the last one has stopped."""
@@ -297,7 +286,7 @@ def test_the_level_rises_as_the_last_node_returns(installation):
         return status(node)["cluster_level"]
 
     with Cluster(env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as cluster:
-        wait_until(lambda: level("n1") == RELEASE_LEVELS[PREVIOUS_RELEASE], "the level of the release")
+        wait_until(lambda: level("n1") == LEVEL - 1, "the level of the release")
         cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
         for i in range(3):
             cluster.declare("n1", f"orders-{i}")
@@ -318,7 +307,7 @@ exec '{build}/warren' "$@"
                 publisher.start()
                 cluster.ctl("n1", "clear_global_parameter", "warren_hold_level")
                 wait_until(lambda: publisher.confirmed, "a first confirm")
-                assert level("n1") == RELEASE_LEVELS[PREVIOUS_RELEASE]
+                assert level("n1") == LEVEL - 1
             finally:
                 gate.touch()
             assert command.wait(LIMIT_S) == 0, command.stderr.read()

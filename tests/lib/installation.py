@@ -16,13 +16,17 @@ def next_version(server, version):
 
 
 class Installation:
-    """Give `folder` to a Cluster as WARREN_BUILD. It begins with links to the programs under test."""
+    """Give `folder` to a Cluster as WARREN_BUILD. It begins with links to `programs`."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, programs=build):
         self.folder = Path(folder)
         self.server = self.folder / "warren"
-        for program in Path(build).glob("warren*"):
-            (self.folder / program.name).symlink_to(program)
+        self.install(programs)
+
+    def install(self, programs):
+        for program in Path(programs).glob("warren*"):
+            (self.folder / "new").symlink_to(program)
+            os.replace(self.folder / "new", self.folder / program.name)
         said = subprocess.check_output([self.server, "--version"], text=True)
         self.version = re.match(r"warren (\S+)", said)[1]
 

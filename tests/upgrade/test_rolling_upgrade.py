@@ -1,7 +1,4 @@
-"""A released cluster is upgraded node by node, as upgrading.md says, while every queue type is in use.
-
-test_versions.py has the same for the first release, which had only quorum queues.
-"""
+"""A cluster of the previous release is upgraded as upgrading.md says, while every queue type is in use."""
 import contextlib
 import itertools
 import random
@@ -10,21 +7,17 @@ import threading
 import pika
 import pytest
 
+from installation import Installation
 from probe import CONFIRMED, publish_to_stream, read_until
 from raw_client import login
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, build, check_deliveries, release_build
+from warren import (LEVEL, PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, check_deliveries,
+                    release_build)
 
 NODES = ("n1", "n2", "n3")
+KINDS = ("quorum", "classic", "stream")
+PERSISTENT = pika.BasicProperties(delivery_mode=2)
 REPLY_TO = "amq.rabbitmq.reply-to"
-
-
-def declare(cluster, home, name, arguments):
-    """A node of a release before 0.5.0 (level 6) drops messages for a queue that it does not know yet."""
-    cluster.declare(home, name, arguments)
-    if level(cluster, home) < 6:
-        wait_until(lambda: all({"name": name} in cluster.json(node, "list_queues", "name") for node in NODES),
-                   f"all nodes to know {name}")
 
 
 class Load:
@@ -32,7 +25,7 @@ class Load:
 
     def __init__(self, cluster, name, kind, home, clients):
         self.cluster, self.name, self.kind = cluster, name, kind
-        declare(cluster, home, name, {"x-queue-type": kind})
+        cluster.declare(home, name, {"x-queue-type": kind})
         self.consumer = Consumer(cluster, clients[0], name)
         self.publisher = Publisher(cluster, clients[1], name, rate=100, size=1000)
         for session in (self.consumer, self.publisher):
@@ -56,6 +49,60 @@ class Load:
         assert consumer.wait_for(set(publisher.confirmed) - {number for _, number, _ in got})
         consumer.stop()
         assert check_deliveries(got + consumer.got, publisher.confirmed, publisher.next) == []
+
+
+class Roaming:
+    """A publisher and a consumer of one queue, which go on through the next node whenever theirs ends."""
+
+    def __init__(self, cluster, kind, home):
+        self.cluster, self.kind, self.name = cluster, kind, f"roaming-{kind}"
+        cluster.declare(home, self.name, {"x-queue-type": kind})
+        self.numbers, self.confirmed, self.got = itertools.count(), [], []
+        self.stops = {self.publish: threading.Event(), self.consume: threading.Event()}
+        self.threads = {work: threading.Thread(target=self.roam, args=[work], daemon=True)
+                        for work in self.stops}
+        for thread in self.threads.values():
+            thread.start()
+
+    def roam(self, work):
+        nodes = itertools.cycle(NODES)
+        while not self.stops[work].wait(0.05):
+            with contextlib.suppress(pika.exceptions.AMQPError):
+                with self.cluster.connect(next(nodes)) as connection:
+                    work(connection.channel(), self.stops[work])
+
+    def publish(self, channel, stop):
+        channel.confirm_delivery()
+        while not stop.wait(0.02):
+            number = next(self.numbers)
+            channel.basic_publish("", self.name, b"%d" % number, PERSISTENT, mandatory=True)
+            self.confirmed.append(number)
+
+    def consume(self, channel, stop):
+        channel.basic_qos(prefetch_count=100)
+        arguments = {"x-stream-offset": len(self.got)} if self.kind == "stream" else None
+        for method, _, body in channel.consume(self.name, arguments=arguments, inactivity_timeout=0.1):
+            if stop.is_set():
+                return
+            if method:
+                self.got.append(int(body))
+                channel.basic_ack(method.delivery_tag)
+
+    def await_confirms(self):
+        goal = len(self.confirmed) + 20
+        wait_until(lambda: len(self.confirmed) >= goal, f"confirms of {self.name}")
+
+    def stop(self, work):
+        self.stops[work].set()
+        self.threads[work].join()
+
+    def finish(self):
+        self.await_confirms()
+        self.stop(self.publish)
+        wait_until(lambda: set(self.confirmed) <= set(self.got), f"all confirmed messages of {self.name}")
+        self.stop(self.consume)
+        confirmed = set(self.confirmed)
+        assert [number for number in dict.fromkeys(self.got) if number in confirmed] == self.confirmed
 
 
 class Requests(threading.Thread):
@@ -128,7 +175,7 @@ def check_large_messages(cluster, name, kind, home):
     arguments = {"x-queue-type": kind}
     if kind == "stream":
         arguments["x-initial-cluster-size"] = 2  # So that one node reads from another.
-    declare(cluster, home, name, arguments)
+    cluster.declare(home, name, arguments)
     stored = []
     for publishing, consuming in zip(NODES, NODES[1:] + NODES[:1]):
         sent = [body_of(publishing, 1_300_000), publishing.encode()]
@@ -161,7 +208,7 @@ def under_load(cluster, node, tag):
     """The other nodes have clients during the block. Afterwards `node` must lead and serve again."""
     others = [other for other in NODES if other != node]
     loads = {(kind, home): Load(cluster, f"{kind}-{home}-{tag}", kind, home, others)
-             for kind in ("quorum", "classic", "stream") for home in (node, others[0])}
+             for kind in KINDS for home in (node, others[0])}
     for load in loads.values():
         load.await_confirms()
     requests = Requests(cluster, *others)
@@ -175,76 +222,77 @@ def under_load(cluster, node, tag):
         load.await_confirms()
         load.finish(may_refuse=(kind, home) == ("classic", node))
     check_streams(cluster, loads["stream", node].name)
-    for kind in ("quorum", "classic", "stream"):
+    for kind in KINDS:
         check_large_messages(cluster, f"large-{kind}-{tag}", kind, "n2")
 
 
+def levels(cluster):
+    return [level(cluster, node) for node in NODES]
+
+
 @contextlib.contextmanager
-def released_cluster(release, old_level):
-    old = {"WARREN_BUILD": release_build(release)}
-    with Cluster(3, "warren.wal_file_bytes = 1MiB\n", env=old) as cluster:
-        wait_until(lambda: all(level(cluster, node) == old_level for node in NODES), "the old level")
+def released_cluster(programs):
+    with Cluster(3, "warren.wal_file_bytes = 1MiB\n", env={"WARREN_BUILD": str(programs)}) as cluster:
+        wait_until(lambda: levels(cluster) == [LEVEL - 1] * 3, "the old level")
         yield cluster
 
 
-def roll(release, old_level):
-    with released_cluster(release, old_level) as cluster:
-        for node in NODES:
-            assert level(cluster, node) == old_level
-            with under_load(cluster, node, node):
-                restart_with(cluster, node, build)
-                if node == NODES[-1]:
-                    wait_until(lambda: all(level(cluster, n) > old_level for n in NODES), "the new level")
+def versions(cluster):
+    return {row["warren_version"] for row in cluster.json("n1", "cluster_status")["versions"].values()}
+
+
+@pytest.mark.parametrize("is_held", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_rolling_restart_upgrades_under_load_and_a_held_cluster_goes_back(tmp_path, is_held):
+    previous = release_build(PREVIOUS_RELEASE)
+    installation = Installation(tmp_path, previous)
+    old_version = installation.version
+    with released_cluster(installation.folder) as cluster:
+        loads = [Roaming(cluster, kind, home) for kind, home in zip(KINDS, NODES)]
+        for load in loads:
+            load.await_confirms()
+        installation.install(build)
+        cluster.ctl("n1", "rolling_restart", *["--hold-level"] * is_held)
+        assert versions(cluster) == {installation.version} != {old_version}
+        if is_held:
+            for node in NODES:
+                for load in loads:
+                    load.await_confirms()
+                restart_with(cluster, node, previous)
+            assert versions(cluster) == {old_version} and levels(cluster) == [LEVEL - 1] * 3
+        else:
+            wait_until(lambda: levels(cluster) == [LEVEL] * 3, "the new level")
+        for load in loads:
+            load.finish()
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release, held", [("2c9fa478", 5), ("bacab0d3", 6), ("705f345b", 7),
-                                           ("4e51b21f", 8)])
-def test_a_cluster_with_its_level_held_rolls_there_and_back_under_load(release, held):
-    kinds, kept = ("quorum", "classic", "stream"), []
-    with released_cluster(release, held) as cluster:
+def test_a_cluster_with_its_level_held_rolls_there_and_back_by_hand_under_load():
+    previous, kept = release_build(PREVIOUS_RELEASE), []
+    with released_cluster(previous) as cluster:
         cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        for kind in kinds:
+        for kind in KINDS:
             cluster.declare("n1", f"kept-{kind}", {"x-queue-type": kind})
-        for step, (programs, node) in enumerate(itertools.product((build, release_build(release)), NODES)):
+        for step, (programs, node) in enumerate(itertools.product((build, previous), NODES)):
             kept.append(body_of(step, 200_000))
             with cluster.connect("n1") as connection:
                 channel = connection.channel()
                 channel.confirm_delivery()
-                for kind in kinds:
-                    channel.basic_publish("", f"kept-{kind}", kept[-1], pika.BasicProperties(delivery_mode=2))
+                for kind in KINDS:
+                    channel.basic_publish("", f"kept-{kind}", kept[-1], PERSISTENT)
             with under_load(cluster, node, step):
                 restart_with(cluster, node, programs)
-            assert [level(cluster, n) for n in NODES] == [held] * 3
-        for kind in kinds:
+            assert levels(cluster) == [LEVEL - 1] * 3
+        for kind in KINDS:
             is_same = read_until(cluster, "n3", f"kept-{kind}", kind, kept, 60) == kept
             assert is_same, f"the backlog of kept-{kind}"
 
 
-def test_a_cluster_rolls_from_0_7_0_under_load_on_every_queue_type():
-    roll("4e51b21f", 8)
-
-
 @pytest.mark.long
-def test_a_cluster_rolls_from_0_6_0_under_load_on_every_queue_type():
-    roll("705f345b", 7)
-
-
-@pytest.mark.long
-def test_a_cluster_rolls_from_0_5_0_under_load_on_every_queue_type():
-    roll("bacab0d3", 6)
-
-
-@pytest.mark.long
-def test_a_cluster_rolls_from_0_4_0_under_load_on_every_queue_type():
-    roll("2c9fa478", 5)
-
-
-@pytest.mark.long
-def test_a_cluster_rolls_from_0_3_0_under_load_on_every_queue_type():
-    roll("d8922e82", 4)
-
-
-@pytest.mark.long
-def test_a_cluster_rolls_from_0_2_0_under_load_on_every_queue_type():
-    roll("98634b1", 3)
+def test_a_cluster_rolls_by_hand_under_load_and_its_level_rises_with_the_last_node():
+    with released_cluster(release_build(PREVIOUS_RELEASE)) as cluster:
+        for node in NODES:
+            assert level(cluster, node) == LEVEL - 1
+            with under_load(cluster, node, node):
+                restart_with(cluster, node, build)
+                if node == NODES[-1]:
+                    wait_until(lambda: levels(cluster) == [LEVEL] * 3, "the new level")

@@ -1,22 +1,18 @@
 """Versions side by side (CL-32): what a node says to one that speaks others, what it does with files that a later version has
 written, and the level that the cluster raises together.
-
-It also rolls a cluster of the first release to this build node by node under load, and one node back half-way. OLD_BUILD=DIR
-rolls from the build in DIR instead.
 """
 import glob, hashlib, hmac, os, socket, struct
 
 import pytest
 
 from waiting import LIMIT_S, wait_until
-from warren import Cluster, Consumer, Publisher, build, check_deliveries, release_build
+from warren import LEVEL, Cluster, Publisher
 
 pytestmark = pytest.mark.long
 SECRET = b"local-cluster"
-LEVEL = 10  # node/base/level.h
 HELLO, CHALLENGE, PROOF, BEAT = 1, 2, 3, 4
 CONF = "warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 8MiB\n"
-state = {"next": 0, "queues": 0}
+state = {"next": 0}
 
 
 def crc32c(data):
@@ -214,48 +210,6 @@ def goes_on(c):
     wait_until(lambda: {"name": "versions", "messages": state["next"]} in c.json("n3", "list_queues", "name", "messages"))
 
 
-# ---- from an older build to this one ---------------------------------------------------------------------------------
-
-def other_build(c, node, directory):
-    """Restarts the node with the programs of a build. Returns what it said, None if it came up."""
-    log = len(c.do("logs", node).stdout)
-    c.do("stop", node, check=False)
-    c.do("start", node, env={"WARREN_BUILD": directory})
-    if c.do("await", node, check=False).returncode: return c.do("logs", node).stdout[log:]
-    c.ctl(node, "-q", "await_online_nodes", "3")
-    return None
-
-
-def is_whole(c, node):
-    """Every queue has three members that vote."""
-    return all([r["Membership"] for r in c.json(node, "quorum_status", q["name"])] == ["voter"] * 3 for q in c.json(node, "list_queues", "name"))
-
-
-def changed_under_load(c, node, what):
-    """Something is done to a node while clients of the other two publish and consume."""
-    others = [n for n in ("n1", "n2", "n3") if n != node]
-    queue = f"rolled-{state['queues']}"
-    state["queues"] += 1
-    c.declare(others[0], queue)
-    p, k = Publisher(c, others[0], queue, rate=500, size=1000), Consumer(c, others[1], queue)
-    for s in (p, k): s.start(); s.await_ready()
-    what()
-    wait_until(lambda: is_whole(c, others[0]), step_s=0.2, details=lambda: f"{node}: not every queue is whole again")
-    for verb in ("delete_member", "add_member"):  # Writes on condition, and a new id: every program must make the same of them.
-        c.ctl(others[0], verb, queue, f"{others[1]}@localhost")
-    for n in (node, *others):
-        wait_until(lambda: is_whole(c, n), step_s=0.2, details=lambda: f"{node}: {n} does not agree on the members")
-    c.lead(queue, node)  # It leads, and gives it back, in the mix.
-    before = len(p.confirmed)
-    wait_until(lambda: len(p.confirmed) > before + 300 or p.error)
-    c.lead(queue, others[0])
-    assert p.drain() and not p.error and not k.error, f"{node}: {len(p.by_tag)} not confirmed, publisher {p.error}, consumer {k.error}"
-    k.wait_for(p.confirmed)
-    assert not [f"{node}: {w}" for w in check_deliveries(k.got, p.confirmed, p.next)]
-    print(f"# {node}: {len(p.confirmed)} confirmed, longest time without a confirm {p.longest_gap() * 1000:.0f} ms", flush=True)
-    for s in (p, k): s.stop()
-
-
 @pytest.fixture(scope="module")
 def cluster():
     with Cluster(3, conf=CONF) as c:
@@ -273,18 +227,12 @@ def backlog(cluster):
     wait_until(lambda: all(files(cluster, pattern) for _, pattern, _ in FILES), "a file of each kind")
 
 
-@pytest.fixture
-def older():
-    with Cluster(3, conf=CONF, env={"WARREN_BUILD": os.environ.get("OLD_BUILD") or release_build()}) as c:
-        yield c
-
-
 @pytest.mark.smoke
 def test_a_cluster_whose_nodes_all_know_a_level_goes_there(cluster):
     await_level(cluster)
 
 
-@pytest.mark.parametrize("node, low, high", [("n2", 1, LEVEL - 1), ("n1", LEVEL + 1, LEVEL + 2)], ids=["earlier", "later"])
+@pytest.mark.parametrize("node, low, high", [("n2", LEVEL - 1, LEVEL - 1), ("n1", LEVEL + 1, LEVEL + 2)], ids=["earlier", "later"])
 def test_a_node_without_a_common_version_is_refused_and_told_the_versions(cluster, node, low, high):
     """Cannot be understood: refused with a proof, and both are told which versions there are."""
     s = dialled(cluster, node, f"v{low}@localhost", low, high, Nobody, field(10, 1))
@@ -292,6 +240,16 @@ def test_a_node_without_a_common_version_is_refused_and_told_the_versions(cluste
     text = f"v{low}@localhost speaks versions {low} to {high} of the protocol between nodes, {node}@localhost {LEVEL} to {LEVEL}"
     assert (s.refusal, s.text, s.is_proven) == (2, text, True), f"refusal {s.refusal}, {s.text!r}, proven {s.is_proven}"
     wait_until(lambda: text in cluster.do("logs", node).stdout, details=lambda: f"{node}'s log does not say so")
+    s.socket.close()
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("low, high, advice", [(1, LEVEL - 2, "Stop all nodes and start them with"),
+                                               (LEVEL - 2, LEVEL - 1, f"enable_feature_flag warren_level_{LEVEL - 1}")])
+def test_an_older_node_is_refused_with_the_way_forward(cluster, low, high, advice):
+    s = dialled(cluster, "n1", f"old{high}@localhost", low, high, Nobody, field(10, 1))
+    assert (s.refusal, s.is_proven) == (2, True) and advice in s.text
+    assert s.hello[2] <= high, "a real node would hang up before it hears the refusal"
     s.socket.close()
 
 
@@ -345,28 +303,3 @@ def test_a_file_of_a_later_version_stops_the_start_and_changes_nothing(cluster, 
     cluster.do("await", "n3")
     cluster.ctl("n1", "-q", "await_online_nodes", "3")
     goes_on(cluster)
-
-
-def test_a_cluster_rolls_from_an_older_build_and_half_way_back_under_load(older):
-    old = older.env["WARREN_BUILD"]
-
-    def upgrade(node):
-        assert other_build(older, node, build) is None
-
-    first = levels(older)
-    changed_under_load(older, "n3", lambda: upgrade("n3"))
-
-    def back():
-        said = other_build(older, "n3", old)
-        if said is None: return
-        print("# the older build says: " + said.strip().splitlines()[-1][-200:], flush=True)
-        older.do("wipe", "n3")  # What it cannot read it can do without: the others have it.
-        said = other_build(older, "n3", old)
-        assert said is None, "n3 does not come back"
-
-    changed_under_load(older, "n3", back)
-    for n in ("n2", "n3", "n1"):
-        assert first == [LEVEL] * 3 or LEVEL not in levels(older), f"levels {levels(older)} while {n} has the older build"
-        changed_under_load(older, n, lambda: upgrade(n))
-    await_level(older)
-    assert first == [LEVEL] * 3 or "by a later version" in (other_build(older, "n3", old) or ""), "the older build still starts"
