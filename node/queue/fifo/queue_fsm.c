@@ -14,6 +14,7 @@
 #include "node/queue/fifo/kept/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_ttl.h"
 #include "node/queue/fifo/standby/queue_fsm_passive.h"
 #include "node/queue/fifo/queue_search_level8.h"
 #include "node/queue/fifo/queue_fsm_rejections.h"
@@ -115,6 +116,7 @@ void queue_fsm_deinit(struct queue_fsm *f)
         queue_bucket_clear(&f->extra->dead);
         queue_dead_clear_formers(f->extra);
         queue_added_clear(&f->extra->added);
+        queue_ttl_clear(f->extra);
         free(f->extra->pace);
         map_deinit(&f->extra->blames);
         queue_search_clear(f);
@@ -314,9 +316,7 @@ static void apply_configure(struct queue_fsm *f, uint64_t index, const struct qu
         return;  // An older one never overrides.
     }
     const bool is_same_rule = s->is_single_active == f->settings.is_single_active;
-    if (s->has_message_ttl && (!f->settings.has_message_ttl || s->message_ttl_ms < f->settings.message_ttl_ms)) {
-        queue_fsm_shorten_ttl(f, s->message_ttl_ms);
-    }
+    queue_ttl_configure(f, s);
     queue_restored_configure(f, s);
     queue_dead_configure(f, s);
     queue_pace_configure(f, s);

@@ -155,6 +155,16 @@ struct queue_added {
 };
 enum { QUEUE_ADDED_BYTES_MAX = 16 << 20 };
 
+// The deadlines that messages have by their own expiration (queue_fsm_ttl.h).
+struct queue_own_deadlines {
+    struct queue_own_deadline {
+        uint64_t index;  // Ascending.
+        uint64_t at;     // In the queue's time. 0: the message has left.
+    } *items;
+    uint32_t len, cap;
+    uint32_t gone;  // How many of them have left. At most half.
+};
+
 // What only some queues need. It is made on first use.
 struct queue_extra {
     struct queue_heap requeued;  // Ready messages that are back at their original position; the key is the priority.
@@ -177,6 +187,7 @@ struct queue_extra {
     bool is_deleted;                   // It has met the conditions of a QUEUE_COMMAND_DELETE.
     struct queue_unsynced unsynced;
     struct queue_added added;
+    struct queue_own_deadlines own_deadlines;
     struct queue_kept *kept;  // NULL unless it keeps messages that have left (queue_fsm_keep.h).
     struct queue_pace *pace;  // NULL unless it is paused or its rate has left a trace (queue_fsm_pace.h).
     struct map blames;            // Index -> how often that message has been blamed (queue_fsm_blame.h).

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Where the messages of a queue go: in, out in delivery order, back again, and away at a length limit.
 //
-// Ready messages lie in three places. `returns` holds what consumers of a quorum queue gave back, and is
-// served first. The buckets hold messages that were never delivered or were requeued to the back. The
+// Ready messages lie in three places. `returns` holds what running consumers of a quorum queue gave back,
+// and is served first. The buckets hold messages that were never delivered or were requeued to the back. The
 // `requeued` heap holds messages that are back at their original position, which is in front of the bucket of
 // their priority. These are the ordinary lists. The form of a queue may keep messages elsewhere
 // (ready_form.h).
@@ -13,6 +13,7 @@
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_blame.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_ttl.h"
 #include "node/queue/fifo/queue_search_level8.h"
 #include "node/queue/fifo/queue_view.h"
 #include "node/queue/fifo/queue_word.h"
@@ -112,6 +113,7 @@ void queue_fsm_forget(struct queue_fsm *f, queue_ref ref)
     }
     if (f->extra) {
         queue_blame_message_left(f, queue_ref_index(ref));
+        queue_ttl_message_left(f, queue_ref_index(ref));
     }
     if (f->extra && f->extra->added.bytes > 0) {
         queue_added_forget(&f->extra->added, queue_ref_index(ref));
@@ -271,6 +273,7 @@ static queue_ref admit(struct queue_fsm *f, uint64_t index, const struct queue_c
     }
     const bool is_transient = f->settings.is_classic && !(c->fixed.flags & QUEUE_FLAG_PERSISTENT);
     queue_account_count_stored(f);
+    queue_ttl_admit(f, index, c);
     f->transient_count += is_transient;
     f->transient_bytes += is_transient ? size : 0;
     return queue_ref_make(index, size) | (is_transient ? QUEUE_REF_TRANSIENT : 0);
@@ -498,6 +501,20 @@ void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m)
     queue_fsm_count_ready(f, m.ref);
 }
 
+bool queue_fsm_restore_order(struct queue_fsm *f)
+{
+    if (!feature_is_enabled(FEATURE_RETURNS_IN_PLACE, f->command_level) || !ready_form(f)->is_plain) {
+        return false;
+    }
+    struct queue_returned m;
+    for (uint32_t left = f->returns.count; left > 0 && queue_returns_pop(&f->returns, &m); left--) {
+        queue_fsm_uncount_ready(f, m.ref);
+        // A message without a known priority cannot go back to its place.
+        (m.terms.level > 0 ? queue_fsm_push_requeued : queue_fsm_push_returned)(f, m);
+    }
+    return true;
+}
+
 // Groups keep their order. A delivery limit must be one that the count in a bucket can reach.
 static bool requeues_to_back(const struct queue_fsm *f)
 {
@@ -580,9 +597,10 @@ uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c)
         }
         f->extra->delayed_bytes = 0;
     }
-    // Without large, transient, annotated or blamed messages there is nothing to undo for each one.
+    // Unless something is noted about single messages, there is nothing to undo for each one.
     const bool forgets_each = f->big || f->transient_count > 0 || queue_fsm_extra(f)->added.bytes > 0 ||
-                              map_count(&queue_fsm_extra(f)->blames) > 0;
+                              map_count(&queue_fsm_extra(f)->blames) > 0 ||
+                              queue_ttl_noted_count(queue_fsm_extra(f)) > 0;
     ready_form(f)->purge(f, reports_departures(f, f->ready_count) || forgets_each);
     queue_fsm_count_drops(f, QUEUE_DROP_PURGED, count);
     queue_search_clear(f);

@@ -39,6 +39,8 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
 void queue_fsm_die_at_limit(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx);
 void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m);   // Behind the other returned ones.
 void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m);   // To its original position.
+// Moves all that has come back to its original position. Returns false if that rule does not apply.
+bool queue_fsm_restore_order(struct queue_fsm *f);
 // Deliveries have come back because of a stop. If drop-head would now take messages, the queue may keep them.
 void queue_fsm_make_room_for_returns(struct queue_fsm *f);
 void queue_fsm_enforce_limits(struct queue_fsm *f);
@@ -50,7 +52,6 @@ void queue_fsm_expire_head(struct queue_fsm *f, uint64_t spared_index);
 // The same before a delivery, also for groups. False: so many have expired that the next one may be dead too.
 bool queue_fsm_expire_next(struct queue_fsm *f, uint64_t spared_index);
 uint64_t queue_fsm_deadline(const struct queue_fsm *f, int64_t ttl_ms);  // From now on; 0 if it is too far away.
-void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms);         // No message lives longer than that from now on.
 void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_effects *fx);
 bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed);  // False: no delay applies.
 

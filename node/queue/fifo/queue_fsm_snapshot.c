@@ -18,6 +18,7 @@
 #include "node/queue/fifo/kept/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_ttl.h"
 #include "node/queue/fifo/standby/queue_fsm_passive.h"
 #include "node/queue/fifo/queue_search_level8.h"
 #include "node/queue/fifo/queue_fsm_rejections.h"
@@ -388,6 +389,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
          extra->schedule.count * sizeof(struct queue_scheduled) +
          ((uint64_t)extra->ids.count + extra->doubtful.count) * sizeof(struct queue_id) + extra->added.bytes;
     n += ready_form_summary(f).snapshot_bytes + queue_deferrals_count(f).bytes + queue_keep_bytes(f);
+    n += queue_ttl_noted_count(extra) * sizeof(struct queue_own_deadline);
     if (f->busy) {
         n += f->busy->sessions_count * 80ull + f->busy->consumers_count * 80ull;
     }
@@ -464,6 +466,8 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return restore_ready(r, &in, false);
     case TAG_READY_WORDS:
         return restore_ready(r, &in, true);
+    case QUEUE_TAG_OWN_DEADLINES:
+        return queue_ttl_restore(r->fsm, &in);
     case QUEUE_TAG_SCHEDULED:
         return queue_lists_restore_scheduled(r->fsm, &in);
     case QUEUE_TAG_IDS:

@@ -10,6 +10,7 @@
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_fsm_rejections.h"
+#include "node/queue/fifo/queue_fsm_ttl.h"
 #include "node/queue/fifo/queue_search_level8.h"
 #include "node/queue/fifo/standby/queue_fsm_passive.h"
 #include <stdlib.h>
@@ -52,6 +53,7 @@ void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to)
         buf_deinit(&chunk);
     }
     queue_pace_freeze(f, &to->formers);
+    queue_ttl_freeze(f, &to->formers);
     queue_added_freeze(&extra->added, &to->formers);
 }
 

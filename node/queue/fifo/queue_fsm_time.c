@@ -31,66 +31,6 @@ uint64_t queue_fsm_deadline(const struct queue_fsm *f, int64_t ttl_ms)
     return deadline > 0 ? (uint64_t)deadline : 1;
 }
 
-static uint64_t shortened(uint64_t deadline, uint64_t latest)
-{
-    return deadline != 0 && deadline < latest ? deadline : latest;
-}
-
-static void shorten(struct queue_terms *terms, uint64_t latest)
-{
-    terms->expires_at = shortened(terms->expires_at, latest) & QUEUE_TIME_MAX;
-}
-
-static void shorten_heap(struct queue_heap *h, uint64_t latest)
-{
-    for (uint32_t i = 0; i < h->count; i++) {
-        shorten(&h->items[i].message.terms, latest);
-    }
-}
-
-void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms)
-{
-    if (queue_fsm_is_copy(f)) {  // Its time may be long past.
-        f->extra->copy->has_shorter_ttl = true;
-        return;
-    }
-    const uint64_t latest = queue_fsm_deadline(f, ttl_ms);
-    if (latest == 0) {
-        return;
-    }
-    f->may_expire = true;
-    // A snapshot may be reading the buckets' chunks, so they are replaced and not changed.
-    struct queue_ready old = f->ready;
-    queue_ready_init(&f->ready);
-    while (old.top > 0) {
-        const uint32_t priority = old.top - 1;
-        uint64_t word;
-        const queue_ref ref = queue_ready_pop(&old, priority, &word);
-        const uint64_t deadline = shortened(queue_word_deadline(word), latest);
-        queue_ready_push(&f->ready, priority, ref, queue_word_with_deadline(word, deadline));
-    }
-    for (uint32_t i = 0; i < f->returns.count; i++) {
-        shorten(&queue_returns_at(&f->returns, i)->terms, latest);
-    }
-    if (f->extra) {
-        shorten_heap(&f->extra->requeued, latest);
-        shorten_heap(&f->extra->delayed, latest);
-    }
-    if (ready_form(f)->shorten_ttl) {
-        ready_form(f)->shorten_ttl(f, latest);
-    }
-    if (!f->busy) {
-        return;
-    }
-    list_each(l, &f->busy->consumers)
-    {
-        struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
-        for (uint32_t i = c->start; i < c->len; i++) {
-            shorten(&c->unsettled[i].terms, latest);
-        }
-    }
-}
-
 static void expire_ready(struct queue_fsm *f, struct queue_returned m)
 {
     queue_fsm_uncount_ready(f, m.ref);

@@ -78,6 +78,7 @@ bool queue_preview_init(struct queue_preview *p, struct queue_fsm *f, uint32_t r
     }
     extra.deferrals = NULL;
     extra.kept = NULL;
+    extra.own_deadlines = (struct queue_own_deadlines){0};  // Only a change of the settings reads them.
     *p = (struct queue_preview){.first_departed = f->busy->departed,
                                 .omitted_due_ms = queue_fsm_schedule_due(f),
                                 .omits_ids = ids_count(&extra) > IDS_MAX};

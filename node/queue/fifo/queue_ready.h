@@ -97,6 +97,11 @@ struct queue_terms {
 };
 #define QUEUE_TIME_MAX ((1ll << 54) - 1)
 
+// Gives each message another deadline. 0 stands for none.
+struct queue_retiming {
+    uint64_t (*deadline)(struct queue_retiming *t, uint64_t index, uint64_t present);
+};
+
 struct queue_returned {
     queue_ref ref;
     uint32_t acquired, failed;

@@ -59,7 +59,7 @@ struct ready_form {
     bool (*expire_next)(struct queue_fsm *f, uint64_t spared_index);  // As queue_fsm_expire_next.
     void (*expire)(struct queue_fsm *f, bool is_tick);   // A bounded number of those that are due.
     uint64_t (*next_expiry)(const struct queue_fsm *f);  // 0: none.
-    void (*shorten_ttl)(struct queue_fsm *f, uint64_t latest);
+    void (*retime)(struct queue_fsm *f, struct queue_retiming *t);
     // Calls `each` for the ready ones from this log index on. Returns the oldest of all, or 0.
     queue_ref (*visit)(const struct queue_fsm *f, uint64_t from, void (*each)(void *ctx, queue_ref ref),
                        void *ctx);

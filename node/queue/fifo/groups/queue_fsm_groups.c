@@ -467,9 +467,9 @@ static uint64_t next_expiry(const struct queue_fsm *f)
     return head_of_member(queue_groups_next_to_expire(f->extra->groups)).expires_at;
 }
 
-static void shorten_ttl(struct queue_fsm *f, uint64_t latest)
+static void retime(struct queue_fsm *f, struct queue_retiming *t)
 {
-    queue_groups_shorten_ttl(f->extra->groups, latest);
+    queue_groups_retime(f->extra->groups, t);
 }
 
 // ---- removing ----
@@ -570,7 +570,7 @@ const struct ready_form ready_form_groups = {
     .expire_next = expire_next,
     .expire = expire,
     .next_expiry = next_expiry,
-    .shorten_ttl = shorten_ttl,
+    .retime = retime,
     .visit = visit,
     .summary = summary,
     .describe = describe,

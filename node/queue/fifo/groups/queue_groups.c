@@ -489,13 +489,15 @@ void queue_groups_trim(struct queue_groups *g)
     }
 }
 
-void queue_groups_shorten_ttl(struct queue_groups *g, uint64_t latest)
+void queue_groups_retime(struct queue_groups *g, struct queue_retiming *t)
 {
     struct queue_members_cursor at = {0};
     for (const struct queue_member *m; (m = queue_members_next(&g->members, &at)) != NULL;) {
-        if (queue_member_is_ready(m) && (m->expires_at == 0 || m->expires_at > latest)) {
+        const uint64_t deadline =
+            queue_member_is_ready(m) ? t->deadline(t, queue_ref_index(m->ref), m->expires_at) : m->expires_at;
+        if (deadline != m->expires_at) {
             struct queue_member *changed = queue_members_change(&g->members, queue_ref_index(m->ref));
-            set_deadline(changed, latest);
+            set_deadline(changed, deadline);
             if (group_of(g, changed)->next == queue_ref_index(changed->ref)) {
                 note_next(g, queue_member_group(changed), changed);
             }

@@ -74,7 +74,7 @@ const struct queue_member *queue_groups_next_to_expire(const struct queue_groups
 void queue_groups_purge(struct queue_groups *g, void (*each)(void *ctx, queue_ref ref), void *ctx);
 // Removes the returned members for which `take` returns true. It is much quicker than taking each.
 void queue_groups_filter_returned(struct queue_groups *g, bool (*take)(void *ctx, queue_ref ref), void *ctx);
-void queue_groups_shorten_ttl(struct queue_groups *g, uint64_t latest);
+void queue_groups_retime(struct queue_groups *g, struct queue_retiming *t);
 void queue_groups_trim(struct queue_groups *g);  // Frees the memory of groups that have gone, if it is much.
 
 // ---- for queue_groups_snapshot.c ----

@@ -8,6 +8,7 @@
 #include "node/base/minmax.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_ttl.h"
 #include <stdlib.h>
 
 // ---- positions ----
@@ -316,7 +317,7 @@ static void promote(struct queue_fsm *f, uint64_t index, int64_t stamp_ms)
     const bool has_shorter_ttl = copy->has_shorter_ttl;
     queue_passive_free(f);
     if (has_shorter_ttl && f->settings.has_message_ttl) {
-        queue_fsm_shorten_ttl(f, f->settings.message_ttl_ms);
+        queue_ttl_shorten(f, f->settings.message_ttl_ms);
     }
     if (queue_fsm_live_count(f) > 0) {
         f->extra->unsynced.lost_before = index;  // The primary may have delivered any of them.
