@@ -35,6 +35,8 @@ struct op {
     uint32_t guard_depth;
     uint64_t guard_version;
     uint64_t group;     // Of the queue that is being counted.
+    uint64_t counted_version;  // Of its record, when the question was asked.
+    bool is_held;       // It has a driver and has met the conditions. That holds while its record has that version.
     bool is_decided;    // That queue has met the conditions, and has deleted itself.
     uint32_t count_timeout_ms;  // Of the last question for its counts.
     bool needs_counts;          // As in queues.h.

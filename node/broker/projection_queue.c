@@ -427,6 +427,15 @@ static void take_arguments(struct broker *b, struct queue *q, const Warren__Queu
 }
 
 // The same queue's record: its members or its arguments may have changed.
+static void hold_for_deletion(struct broker *b, const struct queue *q)
+{
+    if (queue_type_traits(q->pub.type)->has_driver) {
+        queue_driver_met_conditions(b->config.queues, q->pub.target);
+    } else {
+        queue_sessions_hold_for_deletion(b->config.queues, q->pub.target->group);
+    }
+}
+
 static void members_told(struct broker *b, struct queue *q, const struct meta_change *c)
 {
     q->told = (uint32_t)b->generation;
@@ -436,7 +445,7 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
         return;
     }
     if (r->has_met_conditions) {  // The next change removes the record.
-        queue_sessions_hold_for_deletion(b->config.queues, q->pub.target->group);
+        hold_for_deletion(b, q);
         warren__queue_record__free_unpacked(r, NULL);
         return;
     }
@@ -493,13 +502,13 @@ void queue_remove(struct broker_vhost *v, struct queue *q)
     map_remove_bytes(&v->queues, q->pub.name);
     route_changes_note_queue(v, q->pub.name);
     count_replicas(b, q->pub.target, -1);
+    // A node that catches up from a snapshot cannot tell whether the deletion had conditions.
+    if (!b->is_closing && b->is_resetting) {
+        hold_for_deletion(b, q);
+    }
     if (!b->is_closing && queue_type_traits(q->pub.type)->has_driver) {
         queue_driver_deleted(b->config.queues, q->pub.target);
     } else if (!b->is_closing) {
-        // A node that catches up from a snapshot cannot tell whether the deletion had conditions.
-        if (b->is_resetting && queue_type_traits(q->pub.type)->delete_flags == QUEUE_DELETE_FLAGS_CHECKED) {
-            queue_sessions_hold_for_deletion(b->config.queues, q->pub.target->group);
-        }
         // Also without a replica here: sessions of this worker learn that the queue is gone.
         queue_replica_remove(b->config.queues, q->pub.target->group, true);
     }

@@ -4,8 +4,8 @@
 //
 // The counts wait for the queue's dead letters, which are safest while the queue exists.
 // A queue that meets if-unused and if-empty deletes itself when it is asked for them
-// (queue_conditional_delete.c). So it is asked only after a majority has answered: a node that is cut off
-// refuses the deletion and keeps the queue usable.
+// (queue_conditional_delete.c), and a stream stops until its record changes. So it is asked only after a
+// majority has answered: a node that is cut off refuses the deletion and keeps the queue usable.
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/placement/repair.h"
@@ -53,7 +53,7 @@ void op_submit_queue_delete(struct op *op, const struct queue *q)
     if (q->pub.target->is_damaged || queue_needs_recovery(op->broker, q)) {
         standby_note_loss(q->vhost, q->pub.name, &c);
     }
-    if (op->is_decided || q->has_met_conditions) {
+    if (op->is_decided || op->is_held || q->has_met_conditions) {
         put_last_record(q, &path, &c);
         meta_delete(&c, &path, META_IF_ANY, 0);
     } else {
@@ -87,17 +87,8 @@ static struct queue *queue_of(struct op *op)
     return v ? vhost_queue(v, op->name) : NULL;
 }
 
-static bool has_conditions(const struct op *op, const struct queue *q)
+static unsigned conditions_of(const struct op *op)
 {
-    return (op->if_unused || op->if_empty) &&
-           queue_type_traits(q->pub.type)->delete_flags == QUEUE_DELETE_FLAGS_CHECKED;
-}
-
-static unsigned conditions_of(const struct op *op, const struct queue *q)
-{
-    if (!has_conditions(op, q)) {
-        return 0;
-    }
     return (op->if_empty ? QUEUE_IF_EMPTY : 0u) | (op->if_unused ? QUEUE_IF_UNUSED : 0u);
 }
 
@@ -115,8 +106,8 @@ static const struct queue *judge_counts(struct op *op, enum rc rc, const struct 
         op_ok_deleted(op, path_queue(span_str(op->vhost), op->name));
         return NULL;
     }
-    const unsigned failed = queue_failed_condition(conditions_of(op, q), info);
-    if (has_conditions(op, q) && rc != RC_OK) {
+    const unsigned failed = queue_failed_condition(conditions_of(op), info);
+    if (conditions_of(op) != 0 && rc != RC_OK) {
         op_refuse(op, rc, REPLY_NOT_FOUND,
                   "failed to perform operation on queue '%.*s' in vhost '%s' due to timeout",
                   SPAN_ARGS(op->name), op->vhost);
@@ -132,25 +123,28 @@ static const struct queue *judge_counts(struct op *op, enum rc rc, const struct 
     return NULL;
 }
 
-static bool decides_itself(const struct op *op, const struct queue *q)
-{
-    return has_conditions(op, q) && feature_is_enabled(FEATURE_DELETION_HOLDS, broker_level(op->broker));
-}
-
 static void counted(void *ctx, enum rc rc, const struct queue_info *info)
 {
     struct op *op = ctx;
     const struct queue *q = judge_counts(op, rc, info);
-    if (q) {
-        op->is_decided = decides_itself(op, q);
-        op->result.messages = info->ready;
+    if (!q) {
+        return;
+    }
+    const bool has_driver = queue_type_traits(q->pub.type)->has_driver;
+    op->is_decided = conditions_of(op) != 0 && !has_driver;
+    op->is_held = conditions_of(op) != 0 && has_driver;
+    op->result.messages = info->ready;
+    if (op->is_held && q->version != op->counted_version) {
+        deleted(op, &(struct meta_result){.rc = RC_CONFLICT});
+    } else {
         op_submit_queue_delete(op, q);
     }
 }
 
 static void count(struct op *op, const struct queue *q, uint32_t timeout_ms)
 {
-    queue_info_forwarded(op->broker->config.queues, q->pub.target, conditions_of(op, q), timeout_ms, counted,
+    op->counted_version = q->version;
+    queue_info_forwarded(op->broker->config.queues, q->pub.target, conditions_of(op), timeout_ms, counted,
                          op);
 }
 
@@ -182,12 +176,9 @@ static void counted_in_advance(void *ctx, enum rc rc, const struct queue_info *i
 // Returns false if it has refused the deletion.
 static bool may_delete(struct op *op, const struct queue *q)
 {
-    const struct queue_traits *traits = queue_type_traits(q->pub.type);
-    if ((op->if_unused || op->if_empty) && traits->delete_flags == QUEUE_DELETE_FLAGS_REFUSED) {
-        op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
-                "cannot delete queue '%.*s' in vhost '%s'. queue.delete operations with %s flag set are not "
-                "supported by %s queues",
-                SPAN_ARGS(op->name), op->vhost, op->if_unused ? "if-unused" : "if-empty", traits->name);
+    const enum feature needed = queue_type_traits(q->pub.type)->conditions_feature;
+    if (conditions_of(op) != 0 && !feature_is_enabled(needed, broker_level(op->broker))) {
+        op_refuse_until_upgraded(op, feature_refusal(needed));
         return false;
     }
     if (!op->is_operator && op_is_locked_out(op, q)) {
@@ -196,7 +187,7 @@ static bool may_delete(struct op *op, const struct queue *q)
     // As in RabbitMQ, a queue that is down has no consumers, but may have messages. Its node removes them
     // when it returns.
     struct broker_result why;
-    if (op->if_empty && has_conditions(op, q) && queue_is_down(op->broker, q, &why)) {
+    if (op->if_empty && queue_is_down(op->broker, q, &why)) {
         op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "queue '%.*s' in vhost '%s' not empty",
                   SPAN_ARGS(op->name), op->vhost);
         return false;
@@ -228,16 +219,14 @@ static void count_and_delete(struct op *op, const struct queue *q)
     const bool may_have_letters =
         dead_letters || (had_other_settings && !queue_type_traits(q->pub.type)->has_driver);
     struct broker_result why;
-    if ((op->wants_counts || has_conditions(op, q) || may_have_letters) &&
+    if ((op->wants_counts || conditions_of(op) != 0 || may_have_letters) &&
         !queue_is_down(op->broker, q, &why)) {
         op->group = q->pub.target->group;
-        if (!has_conditions(op, q)) {
+        if (conditions_of(op) == 0) {
             count(op, q, dead_letters ? CONDITIONS_TIMEOUT_MS : QUEUE_COUNT_TIMEOUT_MS);
-        } else if (decides_itself(op, q)) {
+        } else {
             queue_info_get(op->broker->config.queues, q->pub.target, CONDITIONS_TIMEOUT_MS,
                            counted_in_advance, op);
-        } else {
-            count(op, q, CONDITIONS_TIMEOUT_MS);
         }
     } else {
         op_submit_queue_delete(op, q);
@@ -246,6 +235,7 @@ static void count_and_delete(struct op *op, const struct queue *q)
 
 static void delete_again(struct op *op)
 {
+    op->is_held = false;
     const struct queue *q = queue_of(op);
     if (!q) {
         delete_unknown(op);

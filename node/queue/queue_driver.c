@@ -27,6 +27,23 @@ void queue_driver_changed(struct queue_service *q, const struct queue_record *re
     }
 }
 
+void queue_driver_hold_if_empty(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
+                                queue_info_fn *done, void *ctx)
+{
+    const struct queue_drivers *drivers = (const struct queue_drivers *)(const void *)q;
+    const struct queue_driver *driver = drivers->driver[t->type];
+    (driver->hold_if_empty ? driver->hold_if_empty : driver->info)(drivers->ctx[t->type], t, timeout_ms, done,
+                                                                   ctx);
+}
+
+void queue_driver_met_conditions(struct queue_service *q, const struct queue_target *t)
+{
+    const struct queue_drivers *drivers = (const struct queue_drivers *)(const void *)q;
+    if (queue_driver_is_ready(q, t->type) && drivers->driver[t->type]->met_conditions) {
+        drivers->driver[t->type]->met_conditions(drivers->ctx[t->type], t->group);
+    }
+}
+
 void queue_driver_deleted(struct queue_service *q, const struct queue_target *t)
 {
     const struct queue_drivers *drivers = (const struct queue_drivers *)(const void *)q;

@@ -95,6 +95,13 @@ struct queue_driver {
     // As queue_info_renew. NULL: `info` serves for it.
     void (*renew)(void *driver_ctx, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done,
                   void *ctx);
+    // As `info`, for a deletion with if-empty. After an answer without messages, the queue must store none
+    // until its record has changed. NULL: `info` serves for it, so the type must be one that stores nothing.
+    void (*hold_if_empty)(void *driver_ctx, const struct queue_target *t, uint32_t timeout_ms,
+                          queue_info_fn *done, void *ctx);
+    // Called on every worker before `deleted`, if the deletion may have had conditions. Publishes that are
+    // outstanding then must be rejected, since the conditions have not counted them.
+    void (*met_conditions)(void *driver_ctx, uint64_t group);
     // Called on every worker of every node when a queue of the type appears, and again whenever its members
     // or settings change. The driver starts, updates or ends the local replica.
     void (*changed)(void *driver_ctx, const struct queue_record *record);
@@ -156,7 +163,12 @@ void queue_driver_plug(struct queue_service *q, enum queue_type type, const stru
                        void *driver_ctx);
 // Returns false if the type needs a driver and none is plugged in. Declaring such a queue is refused.
 bool queue_driver_is_ready(const struct queue_service *q, enum queue_type type);
+// As queue_driver.hold_if_empty.
+void queue_driver_hold_if_empty(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
+                                queue_info_fn *done, void *ctx);
+
 // The projection calls these for the types that have a driver.
 void queue_driver_changed(struct queue_service *q, const struct queue_record *record);
+void queue_driver_met_conditions(struct queue_service *q, const struct queue_target *t);
 void queue_driver_deleted(struct queue_service *q, const struct queue_target *t);
 void queue_drivers_nodes_changed(struct queue_service *q);

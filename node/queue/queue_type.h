@@ -19,13 +19,6 @@ enum { QUEUE_TYPES_MAX = 6 };
 // The values are not stored anywhere: records name an engine as consensus/consensus.h does.
 enum queue_engine { QUEUE_ENGINE_DEFAULT, QUEUE_ENGINE_SOLO, QUEUE_ENGINE_RAFT, QUEUE_ENGINE_FOLLOW };
 
-// What queue.delete does with its if-unused and if-empty flags.
-enum queue_delete_flags {
-    QUEUE_DELETE_FLAGS_REFUSED,
-    QUEUE_DELETE_FLAGS_CHECKED,
-    QUEUE_DELETE_FLAGS_IGNORED
-};
-
 struct queue_traits {
     const char *name;    // The value of x-queue-type.
     const char *module;  // RabbitMQ's name for the type in error texts, such as "rabbit_quorum_queue".
@@ -45,7 +38,7 @@ struct queue_traits {
     // Declaring and deleting.
     bool has_relaxed_redeclare;  // If so configured, a client may declare it again as the fallback type.
     bool can_be_temporary;       // It may be exclusive, auto-delete, transient or server-named.
-    enum queue_delete_flags delete_flags;
+    uint8_t conditions_feature;  // The enum feature that if-empty and if-unused need.
 
     // Engine and placement. What holds for one queue is asked through queue_engine.h.
     enum queue_engine default_engine;
@@ -58,9 +51,8 @@ struct queue_traits {
     bool has_chunks;          // It also implements stream.h, so the stream protocol and its verbs can use it.
 
     // Consuming. A log keeps messages after delivery: it has no basic.get and no purge, and its consumers
-    // must set a prefetch count and acknowledge.
+    // must set a prefetch count, acknowledge, and not be exclusive.
     bool is_log;
-    bool has_exclusive_consumers;       // Otherwise the exclusive flag of basic.consume has no effect.
     bool has_get_beside_single_active;  // Otherwise x-single-active-consumer rules out basic.get.
     bool has_shared_prefetch;           // A channel's consumers can share a prefetch count (queue_credit.h).
     bool has_delivery_counts;           // Redeliveries carry x-delivery-count and x-acquired-count.

@@ -215,3 +215,7 @@ typedef void stream_stats_fn(void *ctx, enum rc rc, const struct stream_stats *s
 // `node` 0 asks the leader; any other value asks the replica on that node. `stats` is zeroed on an error.
 struct stream_query *stream_query_stats(struct stream_service *s, uint64_t stream, uint32_t node,
                                         uint32_t timeout_ms, stream_stats_fn *done, void *ctx);
+// The same from the leader. If that holds no message, not even an uncommitted one, it gives up its epoch. So
+// the stream stays empty until its record changes, which the leader asks for after two seconds.
+struct stream_query *stream_query_hold_if_empty(struct stream_service *s, uint64_t stream,
+                                                uint32_t timeout_ms, stream_stats_fn *done, void *ctx);

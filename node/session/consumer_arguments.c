@@ -124,6 +124,11 @@ static bool check_log_consumer(const struct session *session, const struct broke
                               "automatic acknowledgement not supported by %s queue '%.*s' in vhost '%.*s'",
                               type, SPAN_TEXT(q->name), SPAN_TEXT(session->vhost_name));
     }
+    if (c->is_exclusive) {
+        return session_refuse(error, REPLY_PRECONDITION_FAILED,
+                              "exclusive consumers are not supported by %s queue '%.*s' in vhost '%.*s'",
+                              type, SPAN_TEXT(q->name), SPAN_TEXT(session->vhost_name));
+    }
     if (!has_running_replica(session, q->target)) {  // RabbitMQ's clients try again after this text.
         return session_refuse(
             error, REPLY_PRECONDITION_FAILED,

@@ -87,7 +87,6 @@ interface QueueType {
     log: boolean;
     stream_protocol: boolean;
     temporary: boolean;
-    conditional_delete: boolean;
 }
 
 // shell.jsx asks for just these fields.

@@ -258,11 +258,10 @@ static json_t *queue_types(void)
     json_t *types = json_array();
     for (unsigned type = 0; type < queue_type_count(); type++) {
         const struct queue_traits *t = queue_type_traits(type);
-        json_array_append_new(
-            types, json_pack("{s:s, s:s, s:s, s:b, s:b, s:b, s:b, s:b}", "name", t->name, "plural", t->plural,
-                             "apply_to", t->apply_to, "replicated", t->size_argument != NULL, "log",
-                             t->is_log, "stream_protocol", t->has_chunks, "temporary", t->can_be_temporary,
-                             "conditional_delete", t->delete_flags == QUEUE_DELETE_FLAGS_CHECKED));
+        json_array_append_new(types, json_pack("{s:s, s:s, s:s, s:b, s:b, s:b, s:b}", "name", t->name,
+                                               "plural", t->plural, "apply_to", t->apply_to, "replicated",
+                                               t->size_argument != NULL, "log", t->is_log, "stream_protocol",
+                                               t->has_chunks, "temporary", t->can_be_temporary));
     }
     return types;
 }

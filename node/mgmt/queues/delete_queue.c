@@ -45,8 +45,8 @@ static const struct mgmt_op ops[] = {
      .run = delete_queue,
      .usage = "QUEUE [-e|--if-empty] [-u|--if-unused] [--force]",
      .help = "Deletes a queue or stream with its messages. It does so even if the queue is exclusive or its "
-             "node is down, so --force changes nothing. Only a classic queue checks --if-empty and "
-             "--if-unused. A quorum queue refuses both options, and a stream is deleted in spite of them.",
+             "node is down, so --force changes nothing. With --if-empty a queue of any type stays if it has "
+             "messages that wait, and with --if-unused if it has consumers.",
      .banner = "Deleting queue '{0}' on vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA},

@@ -313,7 +313,7 @@ void queue_client_ended(struct queue_session *s, bool is_deleted)
         // The deletion has been told that the queue had none of these messages and consumers.
         queue_client_reject_pending(s);
         refuse_new_consumers(s);
-    } else if (!s->has_given_up && queue_type_traits(s->link->target.type)->delete_flags == QUEUE_DELETE_FLAGS_CHECKED) {
+    } else if (!s->has_given_up) {
         refuse_new_consumers(s);  // A leader may have found it unused, and been lost before it could say so.
     }
     queue_session_move(s, SESSION_ENDED);

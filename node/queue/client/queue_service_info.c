@@ -4,6 +4,7 @@
 #include "consensus/host/host_slow.h"
 #include "node/queue/figures.h"
 #include "node/queue/leader/queue_leader.h"
+#include "node/queue/queue_driver.h"
 #include "node/queue/queue_position.h"
 #include <stdlib.h>
 
@@ -43,7 +44,7 @@ void queue_info_forwarded(struct queue_service *q, const struct queue_target *t,
                           queue_info_fn *done, void *ctx)
 {
     if (queue_type_traits(t->type)->has_driver) {
-        queue_info_get(q, t, timeout_ms, done, ctx);
+        (conditions & QUEUE_IF_EMPTY ? queue_driver_hold_if_empty : queue_info_get)(q, t, timeout_ms, done, ctx);
         return;
     }
     queue_question_ask(q, t, timeout_ms, done, ctx);

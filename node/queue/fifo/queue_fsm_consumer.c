@@ -7,6 +7,7 @@
 // living, so that one message that is never settled pins nothing.
 //
 // Order matters and is state: classes, waiting lists and the lists of attachment are all in the snapshot.
+#include "node/base/feature.h"
 #include "node/base/rare.h"
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
@@ -225,10 +226,10 @@ bool queue_fsm_has_waiting_consumer(const struct queue_fsm *f)
     return false;
 }
 
-// An exclusive consumer is the only one, so it is enough to look at the first. Quorum queues ignore the flag.
+// An exclusive consumer is the only one, so it is enough to look at the first.
 static bool is_in_exclusive_use(const struct queue_fsm *f, bool wants_exclusive)
 {
-    if (!f->settings.is_classic) {
+    if (!f->settings.is_classic && !feature_is_enabled(FEATURE_QUORUM_EXCLUSIVE_CONSUMERS, f->command_level)) {
         return false;
     }
     const struct queue_fsm_consumer *other = first_attached(f);
@@ -270,6 +271,7 @@ void queue_consumer_cancel(struct queue_fsm *f, struct queue_fsm_consumer *c, st
     if (c->id == 0) {
         return;
     }
+    queue_fsm_restore_order(f);  // Some clients reject what they have buffered just before they cancel.
     queue_consumer_set_cancelled(f, c, true);
     queue_consumer_refresh(f, c);
     single_active_review(f, NULL);
@@ -397,9 +399,12 @@ static void settle_held(struct queue_fsm *f, struct queue_fsm_consumer *c, const
     if (w->how == QUEUE_WITHHELD) {  // No client has had them, so they are still the next to be delivered.
         RARE_BRANCH(withheld_messages_return);
         queue_returns_put_first(&f->returns, f->returns.count - returned_before);
-    } else if (has_had_suspects && !is_requeue && queue_blame_applies(f)) {
-        // The slow start has left later messages in the list, which must not overtake these.
-        queue_returns_merge(&f->returns, f->returns.count - returned_before);
+    } else if (f->returns.count > returned_before && (!is_requeue || c->is_cancelled)) {
+        const bool is_in_order = queue_fsm_restore_order(f);
+        if (!is_in_order && has_had_suspects && !is_requeue && queue_blame_applies(f)) {
+            // The slow start has left later messages in the list, which must not overtake these.
+            queue_returns_merge(&f->returns, f->returns.count - returned_before);
+        }
     }
     give_memory_back(c);
 }
@@ -452,6 +457,7 @@ void queue_consumer_end(struct queue_fsm *f, struct queue_fsm_consumer *c, bool 
     queue_rejections_apply(f, c, fx);
     const struct queue_settle_wire all = {.last = UINT64_MAX, .how = is_failed ? QUEUE_RETURN : QUEUE_RELEASE};
     queue_consumer_settle_range(f, c, &all, false, fx);
+    queue_fsm_restore_order(f);
     queue_consumer_set_cancelled(f, c, true);
     queue_consumer_refresh(f, c);
     single_active_review(f, NULL);

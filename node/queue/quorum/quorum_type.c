@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "node/base/feature.h"
 #include "node/queue/queue_type.h"
 
 // The order in which RabbitMQ compares its arguments. A new one needs only its row in policy_keys.c.
@@ -22,7 +23,7 @@ const struct queue_traits quorum_traits = {
     .has_delays = true,
     .has_delivery_times = true,
     .default_engine = QUEUE_ENGINE_RAFT,
-    .delete_flags = QUEUE_DELETE_FLAGS_REFUSED,
+    .conditions_feature = FEATURE_STREAM_DELETION_CONDITIONS,
     .size_argument = "x-quorum-initial-group-size",
     .has_delivery_counts = true,
     .consumer_arguments = consumer_arguments,

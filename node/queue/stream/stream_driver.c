@@ -53,6 +53,11 @@ static void changed(void *ctx, const struct queue_record *record)
                                                                    .is_new = record->is_new});
 }
 
+static void met_conditions(void *ctx, uint64_t group)
+{
+    stream_sessions_reject_at_deletion(((struct stream_driver *)ctx)->sessions, group);
+}
+
 static void deleted(void *ctx, uint64_t group)
 {
     stream_report_deleted(stream_driver_service(ctx), group);
@@ -87,14 +92,16 @@ static struct queue_session *open_session(void *ctx, const struct queue_target *
 struct info_request {
     queue_info_fn *done;
     void *ctx;
+    bool counts_uncommitted;
 };
 
 // As in RabbitMQ, the messages of a stream are the offsets that it still holds.
 static void on_stats(void *ctx, enum rc rc, const struct stream_stats *stats)
 {
     struct info_request *request = ctx;
-    const struct queue_info info = {.ready = stats->committed_end - stats->first_offset,
-                                    .stored = stats->committed_end - stats->first_offset + stats->truncated,
+    const uint64_t end = request->counts_uncommitted ? stats->written_end : stats->committed_end;
+    const struct queue_info info = {.ready = end - stats->first_offset,
+                                    .stored = end - stats->first_offset + stats->truncated,
                                     .truncated = stats->truncated,
                                     .ready_bytes = stats->bytes,
                                     .consumers = stats->readers,
@@ -111,6 +118,14 @@ static void info(void *ctx, const struct queue_target *target, uint32_t timeout_
     *request = (struct info_request){.done = done, .ctx = done_ctx};
     stream_query_stats(((struct stream_driver *)ctx)->service, target->group, 0, timeout_ms, on_stats,
                        request);
+}
+
+static void hold_if_empty(void *ctx, const struct queue_target *target, uint32_t timeout_ms,
+                          queue_info_fn *done, void *done_ctx)
+{
+    struct info_request *request = mem_alloc(sizeof(*request));
+    *request = (struct info_request){.done = done, .ctx = done_ctx, .counts_uncommitted = true};
+    stream_query_hold_if_empty(stream_driver_service(ctx), target->group, timeout_ms, on_stats, request);
 }
 
 // ---- what the node and operators ask ----
@@ -172,6 +187,8 @@ const struct queue_driver stream_queue_driver = {
     .create = stream_driver_create,
     .open = open_session,
     .info = info,
+    .hold_if_empty = hold_if_empty,
+    .met_conditions = met_conditions,
     .changed = changed,
     .deleted = deleted,
     .nodes_changed = nodes_changed,

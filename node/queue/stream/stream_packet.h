@@ -65,6 +65,9 @@ enum stream_question {
     // Payload: a batch of stream_passive.h. The answer has an enum passive_verdict
     // as its value, and the position as its payload.
     QUESTION_WRITE_COPY = 10,
+    // As QUESTION_STATS, for the leader of `epoch` (stream_query_hold_if_empty). It needs
+    // FEATURE_STREAM_DELETION_CONDITIONS.
+    QUESTION_HOLD_IF_EMPTY = 11,
 };
 
 // What a replica answers. Result codes are not sent as they are, because their values may change.

@@ -118,7 +118,7 @@ static void finish(struct stream_query *q, enum rc rc, const struct stream_packe
     stream_client_deinit(&q->client);
     if (is_action(q)) {
         q->done.action(q->ctx, rc, text);
-    } else if (q->request.index == QUESTION_STATS) {
+    } else if (q->request.index == QUESTION_STATS || q->request.index == QUESTION_HOLD_IF_EMPTY) {
         answer_stats(q, rc, answer);
     } else if (q->request.index == QUESTION_TRACKING) {
         answer_tracking(q, rc, answer);
@@ -346,6 +346,14 @@ struct stream_query *stream_query_stats(struct stream_service *s, uint64_t strea
         q->deadline_ns = s->now_ns + timeout_ms * NS_PER_MS;
     }
     q->done.stats = done;
+    return q;
+}
+
+struct stream_query *stream_query_hold_if_empty(struct stream_service *s, uint64_t stream,
+                                                uint32_t timeout_ms, stream_stats_fn *done, void *ctx)
+{
+    struct stream_query *q = stream_query_stats(s, stream, 0, timeout_ms, done, ctx);
+    q->request.index = QUESTION_HOLD_IF_EMPTY;
     return q;
 }
 

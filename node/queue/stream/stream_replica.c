@@ -14,6 +14,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+#define DELETION_NS (2 * NS_PER_S)  // The time that a conditional deletion has to remove the record.
+
 void replica_wake(struct stream_replica *r)
 {
     list_remove(&r->in_ready);  // It may be among the blocked ones.
@@ -174,7 +176,7 @@ static void follow_grant(struct stream_replica *r)
     stop_leading(r);
     r->epoch = g->epoch;
     r->leader_node = leader_node;
-    r->must_tell_readers = r->readers_count > 0;
+    r->has_heard_leader = false;
     r->retention = (struct stream_retention){.expired_before = r->retention.expired_before};
     struct config config;
     struct consensus_out out;
@@ -280,6 +282,13 @@ void replica_suspend(struct stream_replica *r)
 }
 
 // A change of members that is being written names this leader for the next epoch, so that one is barred too.
+void replica_hold_for_deletion(struct stream_replica *r)
+{
+    r->abandoned_epoch = r->epoch;
+    r->grant_at_ns = r->service->now_ns + DELETION_NS;
+    follow_grant(r);
+}
+
 void replica_abandon_epoch(struct stream_replica *r)
 {
     const uint64_t now = clock_mono_ns(r->service->config.store.clock);
@@ -405,6 +414,12 @@ static void receive_from_member(struct stream_replica *r, const struct stream_pa
     if (position < 0 || r->stream->grant.members[position].replica_id != p->head.client ||
         p->head.sequence != r->id) {
         return;
+    }
+    // Until it leads, the leader would not note this replica's readers.
+    if (!r->has_heard_leader && p->node == r->leader_node && p->head.epoch == r->epoch &&
+        (p->head.kind == PACKET_APPEND || p->head.kind == PACKET_RESET)) {
+        r->has_heard_leader = true;
+        r->must_tell_readers |= r->readers_count > 0;
     }
     if (p->head.kind == PACKET_COMPLAINT || p->head.kind == PACKET_REPORT) {
         election_receive(r, p, (uint32_t)position);

@@ -61,7 +61,7 @@ struct stream_replica {
     uint64_t grant_at_ns;                 // No grant is requested before this.
     struct stream_repair *repair;         // While chunks are known to be damaged.
     uint64_t broken_through;              // The end of the newest segment that was found missing or unusable.
-    uint64_t abandoned_epoch;             // It led this epoch and then lost chunks, so it must not go on.
+    uint64_t abandoned_epoch;             // It led this epoch and must not go on, as after losing chunks.
     uint64_t reopen_at_ns;                // The log is not reopened again before this.
     uint64_t failing_ns, failed_ns;       // The first and last of a series of failed reads for other members.
     uint64_t lost_chunks, lost_messages;  // Given up since the replica started.
@@ -78,8 +78,9 @@ struct stream_replica {
     struct list in_ready;
     struct stream_timer timer;
     uint8_t feeds_count;
-    bool is_unreadable;  // A later version has written its files.
-    bool is_founder;     // It saw the stream being declared, so it may lead epoch 1.
+    bool is_unreadable;     // A later version has written its files.
+    bool is_founder;        // It saw the stream being declared, so it may lead epoch 1.
+    bool has_heard_leader;  // In this epoch.
     bool must_check_members, must_tell_readers, is_reading_first;
 };
 
@@ -108,6 +109,8 @@ void replica_output(struct stream_replica *r, const struct consensus_out *out);
 void replica_suspend(struct stream_replica *r);
 // The leader cannot read its newest segment. It gives up its epoch, and recovers its log from the files.
 void replica_abandon_epoch(struct stream_replica *r);
+// The leader gives up its epoch, and leaves a deletion some time before it asks for an election.
+void replica_hold_for_deletion(struct stream_replica *r);
 bool replica_is_ready_leader(const struct stream_replica *r);
 // Sends to the member at `position`, filling in the stream and the replica ids.
 void replica_send(struct stream_replica *r, uint32_t position, struct stream_head_wire head,

@@ -242,6 +242,11 @@ void serve_query(struct stream_replica *r, const struct stream_packet *p)
     const bool knows_commit = log->committed.index > log->base.index;
     if (p->head.index == QUESTION_STATS && (is_leader || p->head.flag)) {
         answer_stats(r, p);
+    } else if (p->head.index == QUESTION_HOLD_IF_EMPTY && is_leader && p->head.epoch == r->epoch) {
+        answer_stats(r, p);
+        if (log->last.end_offset == chunklog_first_kept_offset(r->log)) {
+            replica_hold_for_deletion(r);
+        }
     } else if (p->head.index == QUESTION_START &&
                ((is_leader && retention_is_known(r)) || (p->head.flag && knows_commit))) {
         answer_start(r, p);

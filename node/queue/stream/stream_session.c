@@ -197,10 +197,26 @@ static void session_free(struct stream_session *s)
     free(s);
 }
 
+static void reject_outstanding(struct stream_session *s)
+{
+    struct buf rejected = {0};
+    while (s->confirmed < s->published) {
+        buf_u64(&rejected, ++s->confirmed);
+    }
+    if (rejected.len > 0) {
+        s->callbacks->settled(s->head.ctx, stream_session_handle(s), s->confirmed,
+                              (const uint64_t *)rejected.ptr, (uint32_t)(rejected.len / sizeof(uint64_t)));
+    }
+    buf_deinit(&rejected);
+}
+
 static void session_run(struct stream_session *s)
 {
     if (!s->is_closed) {
         stream_session_run_consumers(s);
+    }
+    if (s->is_deleted && s->rejects_at_deletion && !s->is_closed && !s->is_ended) {
+        reject_outstanding(s);
     }
     if (s->is_deleted && !s->is_closed && !s->is_ended) {
         s->is_ended = true;
@@ -227,6 +243,15 @@ static void on_stream_changed(void *ctx, uint64_t stream, bool is_deleted)
         if (s->stream == stream) {
             on_deleted(s);
         }
+    }
+}
+
+void stream_sessions_reject_at_deletion(struct stream_sessions *all, uint64_t stream)
+{
+    list_each(item, &all->all)
+    {
+        struct stream_session *s = list_entry(item, struct stream_session, link);
+        s->rejects_at_deletion |= s->stream == stream;
     }
 }
 

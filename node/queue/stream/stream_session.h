@@ -19,6 +19,9 @@ void stream_sessions_turn(struct stream_sessions *all);
 // Returns 0 if there is work for another turn, and UINT64_MAX if not. Ask after sockets have been written.
 uint64_t stream_sessions_next(const struct stream_sessions *all);
 
+// The stream is about to be deleted. Its sessions then reject the publishes that are outstanding.
+void stream_sessions_reject_at_deletion(struct stream_sessions *all, uint64_t stream);
+
 // As queue_session_open.
 struct queue_session *stream_session_open(struct stream_sessions *all, const struct queue_target *target,
                                           const struct queue_callbacks *callbacks, void *ctx);

@@ -33,8 +33,9 @@ struct stream_session {
     struct list consumers;               // stream_consumer.link
     bool is_paused;
     bool is_deleted;  // The stream is gone.
-    bool is_ended;    // The owner was told so.
-    bool is_closed;   // No callback may run. The session lives on while somebody waits for its publishes.
+    bool rejects_at_deletion;
+    bool is_ended;   // The owner was told so.
+    bool is_closed;  // No callback may run. The session lives on while somebody waits for its publishes.
 };
 
 static inline struct stream_session *stream_session_of(const struct queue_session *s)

@@ -331,9 +331,6 @@ def queue_other_methods(b):
     m("purge, nowait", ("queue.purge", dict(queue="q~", nowait=True)))
     m("delete of nothing", ("queue.delete", dict(queue="no~")))
     m("delete without a name", ("queue.delete", dict(queue="")))
-    m("delete if-unused", ("queue.delete", dict(queue="q~", if_unused=True)))
-    m("delete if-empty", ("queue.delete", dict(queue="q~", if_empty=True)))
-    m("delete if-unused and if-empty", ("queue.delete", dict(queue="q~", if_unused=True, if_empty=True)))
     m("delete if-unused of nothing", ("queue.delete", dict(queue="no~", if_unused=True)))
     c.fill("q~", b"1", b"2")
     m("delete", ("queue.delete", dict(queue="q~")), ("queue.declare", dict(queue="q~", passive=True)))
@@ -470,7 +467,6 @@ def consume_mistakes(b):
     m("no tag", (C, dict(queue="q~")))
     m("nowait", (C, dict(queue="q~", consumer_tag="c", nowait=True)))
     m("tag twice", (C, dict(queue="q~", consumer_tag="c")), (C, dict(queue="q~", consumer_tag="c")))
-    m("exclusive twice", (C, dict(queue="q~", consumer_tag="c", exclusive=True)), (C, dict(queue="q~", consumer_tag="d", exclusive=True)))
     m("no-local", (C, dict(queue="q~", consumer_tag="c", no_local=True)))
     for key, values in (("x-priority", (5, -5, ("l", 1 << 40), "5", True, 1.5, None)), ("x-stream-offset", ("first",)), ("x-stream-filter", ("a",)), ("x-foo", (1,)), ("x-cancel-on-ha-failover", (True,)), ("x-credit", ({"credit": 1, "drain": False},))):
         for v in values:

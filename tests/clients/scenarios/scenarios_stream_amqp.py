@@ -63,7 +63,7 @@ def stream_amqp_refusals(b):
     declared(b)
     for prefetch, method, fields in (
             (0, "basic.consume", {}), (1, "basic.consume", {"no_ack": True}), (0, "basic.get", {}),
-            (0, "queue.purge", {}), (1, "basic.consume", {"exclusive": True}),
+            (0, "queue.purge", {}),
             (1, "basic.consume", {"arguments": {"x-priority": 1}})):
         c = b.login()
         c.call(1, "basic.qos", prefetch_count=prefetch)

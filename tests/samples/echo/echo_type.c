@@ -14,7 +14,6 @@ const struct queue_traits echo_traits = {
     .has_driver = true,
     .apply_to = "echo_queues",
     .arguments = arguments,
-    .delete_flags = QUEUE_DELETE_FLAGS_IGNORED,
     .default_engine = QUEUE_ENGINE_SOLO,
     .consumer_arguments = consumer_arguments,
 };

@@ -40,8 +40,7 @@ function Purge({ queue }) {
 }
 
 /** @param {{queue: Queue}} props */
-function DeleteQueue({ queue: { vhost, name, type, messages } }) {
-    const hasConditions = useQueueType(type)?.conditional_delete;
+function DeleteQueue({ queue: { vhost, name, messages } }) {
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
         const conditions = ["if-empty", "if-unused"].filter((c) => form.has(c)).map((c) => [c, "true"]);
@@ -52,8 +51,8 @@ function DeleteQueue({ queue: { vhost, name, type, messages } }) {
     return (
         <Action label="Delete" title={`Delete ${name}?`} tone="danger" run={run}>
             <p>This discards its messages (now {count(messages)}) and its bindings. It cannot be undone.</p>
-            {hasConditions && <Check label="Only if it is empty" name="if-empty" />}
-            {hasConditions && <Check label="Only if it has no consumers" name="if-unused" />}
+            <Check label="Only if it is empty" name="if-empty" />
+            <Check label="Only if it has no consumers" name="if-unused" />
         </Action>
     );
 }

@@ -97,9 +97,10 @@ static void slow_metadata(void)
 
 START_TEST(a_message_that_follows_the_check_of_if_empty_is_not_confirmed)
 {
-    begin_with_queue("classic");
+    static const char *const types[] = {"classic", "quorum", "stream"};
+    begin_with_queue(types[_i / 4]);
     struct peer *deleter = peer_open_at(_i % 2 ? 2 : 1, DIALECT_AMQP09, 0),
-                *publisher = open_confirmed(_i / 2 ? 3 : 1);
+                *publisher = open_confirmed(_i % 4 / 2 ? 3 : 1);
     slow_metadata();
     put_delete(deleter, true);
     peer_flush(deleter);
@@ -369,6 +370,33 @@ static void expect_true_answers(const struct peer *deleter, const struct peer *p
     ck_assert(!has_method(deleter, AMQP_QUEUE_DELETE_OK_ID) || messages_in("q") == -1);
 }
 
+enum { RACE_STEPS = 24 };
+
+// In the second half, the node that deletes is cut off when the message is sent.
+START_TEST(a_publish_that_races_with_if_empty_is_kept_or_refused)
+{
+    const bool is_cut_off = _i / RACE_STEPS / 2;
+    begin_with_queue(_i / RACE_STEPS % 2 ? "stream" : "quorum");
+    struct peer *deleter = peer_open_at(2, DIALECT_AMQP09, 0), *publisher = open_confirmed(3);
+    slow_links();
+    put_delete(deleter, true);
+    world_socket_send(deleter->socket, buf_span(&deleter->out));
+    wait_ms((uint64_t)(_i % RACE_STEPS) * LOSS_STEP_MS / 2);
+    ck_assert(!is_cut_off || world_inject(fixture.world, WORLD_CUT_OFF, 2, 0, 5 * SIM_S));
+    publish_mandatory(publisher);
+    wait_ms(30000);
+    json_t *answer = ask(1, world_request("list_queues", "messages", NULL));
+    const json_t *row = json_array_get(json_object_get(answer, "rows"), 0);
+    const bool is_stored =
+        has_method(publisher, AMQP_BASIC_ACK_ID) && !has_method(publisher, AMQP_BASIC_RETURN_ID);
+    ck_assert(has_method(publisher, AMQP_BASIC_ACK_ID) || has_method(publisher, AMQP_BASIC_NACK_ID));
+    ck_assert_int_eq(json_integer_value(json_array_get(row, 0)), is_stored);
+    ck_assert(is_cut_off || has_method(deleter, AMQP_QUEUE_DELETE_OK_ID) == !is_stored);
+    json_decref(answer);
+    fixture_end();
+}
+END_TEST
+
 // The leader is lost during every step, and so may never tell the publisher's node that it has decided.
 START_TEST(a_publish_is_not_confirmed_if_the_leader_is_lost_after_deciding)
 {
@@ -555,21 +583,20 @@ START_TEST(a_refusal_is_not_reported_while_a_later_attempt_may_delete_the_queue)
 END_TEST
 
 // As in RabbitMQ, a quorum queue refuses the conditions, and a stream ignores them.
-START_TEST(the_conditions_hold_up_no_quorum_queue_and_no_stream)
+START_TEST(a_condition_that_fails_holds_up_no_quorum_queue_and_no_stream)
 {
-    const bool is_stream = _i / 2;
-    begin_with_queue(is_stream ? "stream" : "quorum");
+    begin_with_queue(_i ? "stream" : "quorum");
     struct peer *deleter = peer_open_at(2, DIALECT_AMQP09, 0), *publisher = open_confirmed(1);
     amqp09_publish(publisher, "q", 10);
-    put_delete(deleter, _i % 2);
+    put_delete(deleter, true);
     peer_flush(deleter);
     wait_ms(200);
-    ck_assert_uint_eq(closing_code(deleter), is_stream ? 0 : 540);
+    ck_assert_uint_eq(closing_code(deleter), 406);
     publisher->received.len = 0;
     amqp09_publish(publisher, "q", 10);
     wait_ms(200);
     ck_assert(has_method(publisher, AMQP_BASIC_ACK_ID));
-    ck_assert_int_eq(messages_in("q"), is_stream ? -1 : 2);
+    ck_assert_int_eq(messages_in("q"), 2);
     fixture_end();
 }
 END_TEST
@@ -656,7 +683,8 @@ int main(void)
 {
     Suite *suite = suite_create("queue_answers");
     TCase *quick = add_part(suite, "quick", 30), *rest = add_long_part(suite, "rest", 30);
-    tcase_add_loop_test(quick, a_message_that_follows_the_check_of_if_empty_is_not_confirmed, 0, 4);
+    tcase_add_loop_test(quick, a_message_that_follows_the_check_of_if_empty_is_not_confirmed, 0, 12);
+    add_sweep(quick, rest, a_publish_that_races_with_if_empty_is_kept_or_refused, 4 * RACE_STEPS, 5);
     tcase_add_loop_test(quick, a_consumer_that_follows_the_check_of_if_unused_is_not_started, 0, 2);
     tcase_add_test(quick, a_message_that_is_being_synced_keeps_its_queue_and_holds_nothing_up);
     tcase_add_loop_test(quick, a_deletion_on_a_node_that_is_cut_off_holds_nothing_up, 0, 4);
@@ -678,7 +706,7 @@ int main(void)
     tcase_add_loop_test(quick, a_deletion_is_answered_as_soon_as_its_queue_has_decided, 0, 4);
     tcase_add_loop_test(quick, a_refusal_by_the_queue_reaches_another_node, 0, 2);
     tcase_add_loop_test(quick, a_refusal_is_not_reported_while_a_later_attempt_may_delete_the_queue, 0, 8);
-    tcase_add_loop_test(quick, the_conditions_hold_up_no_quorum_queue_and_no_stream, 0, 4);
+    tcase_add_loop_test(quick, a_condition_that_fails_holds_up_no_quorum_queue_and_no_stream, 0, 2);
     tcase_add_test(quick, a_deletion_succeeds_although_its_decision_takes_seconds_to_store);
     tcase_add_loop_test(quick, a_node_that_is_cut_off_says_why_it_refuses_a_publish, 0, 3);
     tcase_add_loop_test(quick, a_declaration_waits_for_the_counts_of_a_frozen_leader, 0, 2);
