@@ -43,14 +43,6 @@ void queue_deliver_mark(struct queue_server_consumer *c)
     }
 }
 
-void queue_deliver_mark_all(struct queue_server *v)
-{
-    list_each (l, &v->consumers) {
-        queue_deliver_mark(list_entry(l, struct queue_server_consumer, link));
-    }
-    queue_replica_mark(v->replica);
-}
-
 static void cold_free(struct queue_cold *cold)
 {
     buf_deinit(&cold->read.bytes);

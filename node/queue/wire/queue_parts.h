@@ -579,7 +579,6 @@ uint64_t queue_scans_pin(const struct queue_replica *r, struct queue_snapshot *s
 // queue_deliver.c
 void queue_deliver_pump(struct queue_server_consumer *c);
 void queue_deliver_mark(struct queue_server_consumer *c);
-void queue_deliver_mark_all(struct queue_server *v);
 void queue_deliver_wake(struct queue_server_consumer *c);  // Pumps it outside its replica's turn.
 void queue_deliver_forget(struct queue_server_consumer *c);  // Before it is freed: a cold read under way is orphaned.
 

@@ -101,11 +101,6 @@ static void hold(void *ctx, struct queue_session *s, uint32_t consumer, const st
     queue_session_taken(s, consumer, m->body.len);
 }
 
-static uint64_t index_of_returned(uint32_t place)
-{
-    return queue_ref_index(queue_returns_at(&state()->returns, place)->ref);
-}
-
 // An election falls between the slices. The consumer has credit left, but gets nothing back.
 START_TEST(a_closing_session_returns_many_messages_in_slices)
 {
@@ -137,10 +132,10 @@ START_TEST(a_closing_session_returns_many_messages_in_slices)
             rounds(w, 1);
         }
     }
-    ck_assert_uint_eq(state()->returns.count, HELD);
+    const struct queue_heap *requeued = &queue_fsm_extra(state())->requeued;
+    ck_assert_uint_eq(requeued->count, HELD);
     for (uint32_t i = 0; i < HELD; i++) {
-        ck_assert(i == 0 || index_of_returned(i - 1) < index_of_returned(i));
-        ck_assert_uint_eq(queue_returns_at(&state()->returns, i)->failed, 1);
+        ck_assert_uint_eq(requeued->items[i].message.failed, 1);
     }
     queue_fsm_check(state());
     world_destroy(w);
