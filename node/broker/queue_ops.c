@@ -124,6 +124,20 @@ static bool check_old_timeout(struct op *op, enum queue_type type)
     return true;
 }
 
+static bool check_strategy(struct op *op, enum queue_type type)
+{
+    struct table_value strategy;
+    if (policy_strategy_is_new(type) && table_find(op->arguments, "x-" POLICY_STRATEGY, &strategy) &&
+        !feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, broker_level(op->broker))) {
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
+                  "invalid arg 'x-" POLICY_STRATEGY "' for queue '%.*s' in vhost '%s': a classic queue needs "
+                  "cluster level %u for it",
+                  SPAN_ARGS(op->name), op->vhost, feature_level(FEATURE_SAFE_DEAD_LETTERS));
+        return false;
+    }
+    return true;
+}
+
 static bool check_arguments(struct op *op, enum queue_type type, bool checks_placement)
 {
     struct buf why = {0};
@@ -143,7 +157,7 @@ static bool check_arguments(struct op *op, enum queue_type type, bool checks_pla
                   op->vhost, (int)why.len, (const char *)why.ptr);
     }
     buf_deinit(&why);
-    return is_valid;
+    return is_valid && check_strategy(op, type);
 }
 
 // What the queue has already is not judged again by this cluster's configuration, and neither is a copy.

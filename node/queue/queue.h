@@ -231,6 +231,9 @@ bool queue_session_is_full(const struct queue_session *s);
 bool queue_session_was_unsent(const struct queue_session *s, uint64_t seq);
 // Likewise: the queue itself has rejected the publishes, because it is at a limit.
 bool queue_session_was_refused(const struct queue_session *s);
+// From now on, publishes that may have arrived are not rejected because the queue's only node is silent or its disk is
+// stalled. They wait for their outcome, unless that node's process is known to be gone.
+void queue_session_set_patient(struct queue_session *s);
 
 struct queue_consume {
     uint32_t consumer;      // Chosen by the channel, and used only once in the session.
@@ -380,17 +383,24 @@ struct queue_service_config {
 };
 struct queue_service *queue_service_create(const struct queue_service_config *config);
 
+// What a forwarder does about a target that does not confirm a dead letter.
+enum queue_letter_rule {
+    QUEUE_LETTER_AT_MOST_ONCE,     // It waits while the target is QUEUE_AWAITED, and never sends a second copy.
+    QUEUE_LETTER_UNTIL_CONFIRMED,  // It waits for a durable target without a limit. A refusal is final.
+    QUEUE_LETTER_AT_LEAST_ONCE,    // The same, but a target that has refused the letter gets it again too.
+};
 // What became of a dead-lettered message.
 enum queue_forwarded {
     QUEUE_FORWARDED,        // Every target has confirmed it.
     QUEUE_FORWARD_CYCLE,    // The same, but at least one target was left out to break a cycle.
-    QUEUE_FORWARD_FAILED,   // It had no route, or a target refused it.
-    QUEUE_FORWARD_AWAITED,  // A target is QUEUE_AWAITED and has not got it. The token is to be forwarded again.
+    QUEUE_FORWARD_FAILED,   // It had no route, or no target has taken it.
+    QUEUE_FORWARD_PARTIAL,  // Some targets have taken it, and others have failed.
+    QUEUE_FORWARD_AWAITED,  // It waits for a target that is down. The token is to be forwarded again.
 };
 // Where a dead-lettered message would go.
 struct queue_routed {
     uint32_t targets;  // Without those that are left out to break a cycle.
-    uint32_t awaited;  // Those of them that are QUEUE_AWAITED.
+    uint32_t awaited;  // Those of them that are down, and for which the letter waits.
     bool has_cycle;
 };
 typedef void queue_forwarded_fn(void *ctx, uint64_t token, enum queue_forwarded outcome);
@@ -408,13 +418,13 @@ struct queue_hooks {
     uint64_t (*open_for_ns)(void *ctx, void *owner);
     void (*resumed)(void *ctx, void *owner);  // A pause has reached its deadline. May be NULL.
     // A forwarder publishes the dead-lettered messages of one queue. It reports each by one call of `done`, possibly
-    // inside `forward`. A token that is forwarded again goes only to the targets that have not confirmed it, and
-    // without `is_retried` only to those that were awaited. No call of `done` follows forwarder_close; what was forwarded is still sent.
+    // inside `forward`. A token that is forwarded again goes only to the targets that have not confirmed it, or
+    // failed for good by `rule`. No call of `done` follows forwarder_close; what was forwarded is still sent.
     void *(*forwarder_open)(void *ctx, void *owner, queue_forwarded_fn *done, void *done_ctx);
-    void (*forward)(void *forwarder, const struct stored_message *m, uint64_t token, bool is_retried);
+    void (*forward)(void *forwarder, const struct stored_message *m, uint64_t token, enum queue_letter_rule rule);
     void (*forwarder_close)(void *forwarder);
     // Publishes nothing. NULL: every message has one target, which is reachable.
-    struct queue_routed (*route)(void *forwarder, const struct stored_message *m);
+    struct queue_routed (*route)(void *forwarder, const struct stored_message *m, enum queue_letter_rule rule);
     // A message is routed only once the barrier that began after its death has passed. Barrier 0 has always passed. If the
     // second hook returns false, `wake` is called later with the forwarder's `done_ctx`. NULL: no message waits.
     uint64_t (*route_barrier)(void *forwarder);

@@ -9,14 +9,14 @@
 enum queue_overflow {
     QUEUE_OVERFLOW_DROP_HEAD = 0,
     QUEUE_OVERFLOW_REJECT_PUBLISH = 1,
-    QUEUE_OVERFLOW_REJECT_PUBLISH_DLX = 2,  // Classic queues only; a quorum queue gets DROP_HEAD instead.
+    QUEUE_OVERFLOW_REJECT_PUBLISH_DLX = 2,
 };
 
 // The values are stored in logs.
 enum queue_dead_lettering {
-    QUEUE_DEAD_LETTER_NONE = 0,  // No dead-letter exchange is set.
-    QUEUE_DEAD_LETTER_AT_MOST_ONCE = 1,
-    QUEUE_DEAD_LETTER_AT_LEAST_ONCE = 2,  // Quorum queues with QUEUE_OVERFLOW_REJECT_PUBLISH only.
+    QUEUE_DEAD_LETTER_NONE = 0,          // No dead-letter exchange is set.
+    QUEUE_DEAD_LETTER_AT_MOST_ONCE = 1,  // Also if no strategy is set; see queue_settings_await_targets.
+    QUEUE_DEAD_LETTER_AT_LEAST_ONCE = 2,
 };
 
 // Which requeued messages wait before their next delivery. The values are bits and are stored in logs.
@@ -145,6 +145,37 @@ static inline const struct queue_rules *queue_rules_of(const struct queue_settin
     static const struct queue_rules none;
     return s->rules ? s->rules : &none;
 }
+
+static inline bool queue_settings_have_default_limit(const struct queue_settings *s)
+{
+    return s->delivery_limit == QUEUE_DELIVERY_LIMIT_DEFAULT && !queue_rules_of(s)->has_own_limit;
+}
+
+// Whether the queue dead-letters, and the user has named no strategy for that.
+static inline bool queue_settings_have_default_strategy(const struct queue_settings *s)
+{
+    return s->dead_lettering == QUEUE_DEAD_LETTER_AT_MOST_ONCE && !queue_rules_of(s)->has_own_strategy;
+}
+
+// Whether dead letters stay until their targets have confirmed them although no strategy asks for that. It
+// holds with FEATURE_SAFE_DEAD_LETTERS, and not for a queue that bounds its length by drop-head.
+static inline bool queue_settings_await_targets(const struct queue_settings *s)
+{
+    const bool has_limit = s->max_length >= 0 || s->max_length_bytes >= 0;
+    return queue_settings_have_default_strategy(s) && !(has_limit && s->overflow == QUEUE_OVERFLOW_DROP_HEAD);
+}
+
+// Whether waiting dead letters count towards the length limits. The other overflow modes would answer that by
+// making more dead letters.
+static inline bool queue_settings_count_dead_letters(const struct queue_settings *s)
+{
+    return s->dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE &&
+           s->overflow == QUEUE_OVERFLOW_REJECT_PUBLISH;
+}
+
+// Replaces an overflow mode and a dead-letter strategy that the cluster's level does not allow yet by those
+// that are in effect until then. The rules are left as they are.
+void queue_settings_lower(struct queue_settings *s, uint32_t level);
 
 #define QUEUE_SETTINGS_DEFAULT                                                                               \
     {                                                                                                        \

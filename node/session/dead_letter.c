@@ -22,7 +22,9 @@ struct letter {
     uint64_t token;  // First: the key.
     uint64_t seed;   // For the random exchange types.
     uint32_t open;   // Publishes without an answer.
-    bool is_retried, has_failed, has_cycle, is_awaited;
+    enum queue_letter_rule rule;
+    bool has_failed, has_cycle, is_awaited;
+    bool is_taken;                  // A target has confirmed it.
     bool has_replied, has_relayed;  // Receivers without a queue have no confirm, and get it once.
     struct buf done;                // The groups (uint64_t) of the targets that are not to get it again.
 };
@@ -31,8 +33,9 @@ struct target {
     uint64_t group;  // First: the key.
     struct forwarder *forwarder;
     struct queue_session *session;
-    uint64_t settled;    // The last publish that has an outcome.
-    bool is_unproven;    // A letter was routed here without a proof that the topology was current.
+    uint64_t settled;  // The last publish that has an outcome.
+    bool is_unproven;  // A letter was routed here without a proof that the topology was current.
+    bool is_durable;
     struct buf letters;  // struct letter *, of the publishes behind it.
 };
 
@@ -61,8 +64,12 @@ static void report(struct forwarder *f, struct letter *l)
 {
     const uint64_t token = l->token;
     enum queue_forwarded outcome = l->has_cycle ? QUEUE_FORWARD_CYCLE : QUEUE_FORWARDED;
-    outcome = l->is_awaited ? QUEUE_FORWARD_AWAITED : l->has_failed ? QUEUE_FORWARD_FAILED : outcome;
-    const bool comes_again = l->is_awaited || (l->has_failed && l->is_retried);
+    if (l->is_awaited) {
+        outcome = QUEUE_FORWARD_AWAITED;
+    } else if (l->has_failed) {
+        outcome = l->is_taken ? QUEUE_FORWARD_PARTIAL : QUEUE_FORWARD_FAILED;
+    }
+    const bool comes_again = l->is_awaited || (l->has_failed && l->rule == QUEUE_LETTER_AT_LEAST_ONCE);
     if (!comes_again || (l->done.len == 0 && !l->has_replied && !l->has_relayed)) {
         letter_free(f, l);
     }
@@ -72,19 +79,42 @@ static void report(struct forwarder *f, struct letter *l)
 static void note_failure(struct letter *l, uint64_t group)
 {
     l->has_failed = true;
-    if (!l->is_retried) {
+    if (l->rule != QUEUE_LETTER_AT_LEAST_ONCE) {
         buf_u64(&l->done, group);
     }
 }
 
-enum answer { CONFIRMED, REFUSED, UNSENT };
+enum answer {
+    CONFIRMED,
+    REFUSED,
+    UNSENT,
+    IN_DOUBT,  // The target may or may not have it.
+    DELETED,   // The target was deleted before it answered.
+};
+
+// A deleted queue counts as reached, as it does for a client's message. But the letter is routed again if the
+// queue may have been replaced before the routing, or if the letter has waited for it: an operator may have
+// bound another queue in place of one that was down.
+static enum answer answer_by_rule(const struct target *t, const struct letter *l, enum answer answer)
+{
+    const bool awaits_confirm = l->rule != QUEUE_LETTER_AT_MOST_ONCE;
+    if (answer == DELETED) {
+        return t->is_unproven || (awaits_confirm && t->is_durable) ? UNSENT : CONFIRMED;
+    }
+    if (answer == IN_DOUBT) {
+        return awaits_confirm ? UNSENT : REFUSED;
+    }
+    return answer;
+}
 
 // `at` counts from the first publish that has no outcome.
 static void note_answer(struct target *t, size_t at, enum answer answer)
 {
     struct letter *l;
     memcpy(&l, t->letters.ptr + at * sizeof(struct letter *), sizeof(struct letter *));
+    answer = answer_by_rule(t, l, answer);
     if (answer == CONFIRMED) {
+        l->is_taken = true;
         buf_u64(&l->done, t->group);
     } else if (answer == REFUSED) {
         note_failure(l, t->group);
@@ -107,8 +137,9 @@ static void on_settled(void *ctx, struct queue_session *session, uint64_t throug
         next += is_rejected;
         note_answer(t, at,
                     !is_rejected                             ? CONFIRMED
+                    : queue_session_was_refused(session)     ? REFUSED
                     : queue_session_was_unsent(session, seq) ? UNSENT
-                                                             : REFUSED);
+                                                             : IN_DOUBT);
     }
     t->settled = through;
     buf_consume(&t->letters, count * sizeof(struct letter *));
@@ -122,18 +153,12 @@ static void target_free(struct target *t)
     free(t);
 }
 
-// A queue that was deleted counts as reached, as it does for a client's message. If it may have been replaced
-// before they were routed, the letters are routed again.
 static void on_ended(void *ctx, struct queue_session *session, bool is_deleted)
 {
     struct target *t = ctx;
     for (size_t at = 0; at < t->letters.len / sizeof(struct letter *); at++) {
         const bool is_unsent = queue_session_was_unsent(session, t->settled + 1 + at);
-        if (is_deleted) {
-            note_answer(t, at, t->is_unproven ? UNSENT : CONFIRMED);
-        } else {
-            note_answer(t, at, is_unsent ? UNSENT : REFUSED);
-        }
+        note_answer(t, at, is_deleted ? DELETED : is_unsent ? UNSENT : IN_DOUBT);
     }
     target_free(t);
 }
@@ -194,10 +219,17 @@ static bool has_reply_address(const struct stored_message *m)
 }
 
 // A queue that is not durable has ended with its node.
-static enum queue_reach reach_of(const struct forwarder *f, const struct broker_queue *q)
+static enum queue_reach reach_of(const struct forwarder *f, const struct broker_queue *q,
+                                 enum queue_letter_rule rule)
 {
     const enum queue_reach reach = queue_reach_of(f->service->config.queues, q->target);
-    return reach == QUEUE_AWAITED && !q->is_durable ? QUEUE_UNREACHABLE : reach;
+    if (reach == QUEUE_REACHABLE) {
+        return reach;
+    }
+    if (!q->is_durable) {
+        return QUEUE_UNREACHABLE;
+    }
+    return rule == QUEUE_LETTER_AT_MOST_ONCE ? reach : QUEUE_AWAITED;
 }
 
 uint64_t dead_letter_barrier(void *forwarder)
@@ -223,7 +255,8 @@ bool dead_letter_may_route(void *forwarder, uint64_t barrier, void (*wake)(void 
     return false;
 }
 
-struct queue_routed dead_letter_route(void *forwarder, const struct stored_message *m)
+struct queue_routed dead_letter_route(void *forwarder, const struct stored_message *m,
+                                      enum queue_letter_rule rule)
 {
     const struct forwarder *f = forwarder;
     const struct publication publication = publication_of(m);
@@ -234,7 +267,7 @@ struct queue_routed dead_letter_route(void *forwarder, const struct stored_messa
             routed.has_cycle = true;
         } else {
             routed.targets++;
-            routed.awaited += reach_of(f, found.queues[i]) == QUEUE_AWAITED;
+            routed.awaited += reach_of(f, found.queues[i], rule) == QUEUE_AWAITED;
         }
     }
     return routed;
@@ -264,7 +297,7 @@ static struct target *target_of(struct forwarder *f, const struct broker_queue *
         close_idle_targets(f);
     }
     t = mem_alloc(sizeof(*t));
-    *t = (struct target){.group = q->target->group, .forwarder = f};
+    *t = (struct target){.group = q->target->group, .forwarder = f, .is_durable = q->is_durable};
     t->session = queue_session_open(f->service->config.queues, q->target, &callbacks, t);
     map_put(&f->targets, t->group, t);
     return t;
@@ -306,7 +339,7 @@ static void send_to(struct forwarder *f, struct attempt *a, const struct broker_
     if (a->done_count > 0 && bsearch(&group, l->done.ptr, a->done_count, sizeof(group), by_value)) {
         return;
     }
-    const enum queue_reach reach = reach_of(f, q);
+    const enum queue_reach reach = reach_of(f, q, l->rule);
     if (reach == QUEUE_AWAITED) {
         l->is_awaited = true;
     } else if (reach == QUEUE_UNREACHABLE) {
@@ -314,6 +347,9 @@ static void send_to(struct forwarder *f, struct attempt *a, const struct broker_
     } else {
         struct target *t = target_of(f, q);
         t->is_unproven = (t->is_unproven && t->letters.len > 0) || !gate_is_proven(f->service->config.gate);
+        if (l->rule != QUEUE_LETTER_AT_MOST_ONCE && q->is_durable) {
+            queue_session_set_patient(t->session);
+        }
         queue_session_publish(t->session, is_delaying ? delayed_of(a) : &a->plain.message);
         metrics_queue_flow(group, METRIC_PUBLISH, 1);
         buf_bytes(&t->letters, &l, sizeof(struct letter *));
@@ -346,21 +382,23 @@ static void observe(const struct forwarder *f, const struct queue_publish *m, bo
                  &(struct publisher_route){.has_only_subscribers = has_route}, m);
 }
 
-void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64_t token, bool is_retried)
+void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64_t token,
+                         enum queue_letter_rule rule)
 {
     struct forwarder *f = forwarder;
     struct letter *l = letter_of(f, token);
     assert(l->open == 0);
-    l->has_failed = l->has_failed && !l->is_retried;  // At most once, a refusal is final.
-    l->is_retried = is_retried;
+    const bool is_retried = rule == QUEUE_LETTER_AT_LEAST_ONCE;
+    l->has_failed = l->has_failed && l->rule != QUEUE_LETTER_AT_LEAST_ONCE;  // Otherwise a refusal is final.
+    l->rule = rule;
     l->has_cycle = l->is_awaited = false;
     struct attempt a = {
         .letter = l, .done_count = l->done.len / sizeof(uint64_t), .plain = publication_of(m)};
     if (a.done_count > 0) {
         qsort(l->done.ptr, a.done_count, sizeof(uint64_t), by_value);
     }
-    // The source has promised to keep the message, so a classic target must have it on disk before it
-    // confirms.
+    // At least once, the source has promised to keep even a transient message, so a classic target must have
+    // it on disk before it confirms.
     a.plain.message.is_persistent |= is_retried;
     a.plain.message.is_retried = is_retried;
     if (!l->has_replied && has_reply_address(m)) {

@@ -10,6 +10,8 @@
 void *dead_letter_open(struct session_service *s, struct span vhost, queue_forwarded_fn *done, void *ctx);
 uint64_t dead_letter_barrier(void *forwarder);
 bool dead_letter_may_route(void *forwarder, uint64_t barrier, void (*wake)(void *ctx));
-struct queue_routed dead_letter_route(void *forwarder, const struct stored_message *m);
-void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64_t token, bool is_retried);
+struct queue_routed dead_letter_route(void *forwarder, const struct stored_message *m,
+                                      enum queue_letter_rule rule);
+void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64_t token,
+                         enum queue_letter_rule rule);
 void dead_letter_close(void *forwarder);

@@ -25,7 +25,8 @@ from waiting import wait_until
 pytestmark = pytest.mark.long
 TTL_S = 2
 BACKLOG = 40_000
-STRATEGIES = {"at-most-once": {}, "at-least-once": AT_LEAST_ONCE}
+STRATEGIES = {"default": {}, "at-most-once": {"x-dead-letter-strategy": "at-most-once"},
+              "at-least-once": AT_LEAST_ONCE}
 
 
 def start(cluster, *nodes, env=None):
@@ -158,7 +159,7 @@ def await_letters_gone(cluster, name):
 
 
 def expect_backlog(cluster, name, count=BACKLOG, handovers=1):
-    """A hand-over that misses its deadline on a busy machine repeats at-least-once letters in flight.
+    """A hand-over that misses its deadline on a busy machine repeats the letters in flight.
 
     tests/unit/node/cluster/test_leader_changes.c shows that one in time repeats none.
     """
@@ -167,7 +168,7 @@ def expect_backlog(cluster, name, count=BACKLOG, handovers=1):
     assert counters(cluster, "n2", name) == {}
     with cluster.connect("n2") as connection:
         arrived = connection.channel().queue_delete(f"{name}-dead").method.message_count
-    assert count <= arrived <= count + (1024 * handovers if "at-least-once" in name else 0)
+    assert count <= arrived <= count + (0 if "at-most-once" in name else 1024 * handovers)
 
 
 @pytest.mark.parametrize("strategy", STRATEGIES)
@@ -207,6 +208,8 @@ def test_a_leader_that_an_operator_takes_out_loses_no_letter(cluster, strategy, 
 @pytest.mark.parametrize(
     ("strategy", "source_kind", "stopped"),
     [
+        ("default", "classic", "n1"),
+        ("default", "quorum", "n3"),
         ("at-most-once", "classic", "n1"),
         ("at-most-once", "quorum", "n1"),
         ("at-least-once", "quorum", "n1"),

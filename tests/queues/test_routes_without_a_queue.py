@@ -133,7 +133,7 @@ def test_the_alternate_exchange_gets_only_what_no_subscriber_wants(site, subscri
 
 
 @pytest.mark.parametrize("kind, strategy", [("classic", {}), ("quorum", {}), ("quorum", AT_LEAST_ONCE)],
-                         ids=["classic", "at-most-once", "at-least-once"])
+                         ids=["classic", "quorum", "at-least-once"])
 def test_a_dead_letter(site, subscriber, kind, strategy):
     site.queue("q", kind=kind, message_ttl=0, dead_letter_exchange="amq.topic",
                dead_letter_routing_key="door.1", **strategy)

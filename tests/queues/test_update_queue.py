@@ -250,10 +250,11 @@ def test_another_way_for_dead_letters_needs_the_flag(cluster, kind):
 def test_giving_up_at_least_once_needs_the_flag_while_dead_letters_wait(cluster):
     cluster.declare("n1", "q", {**table("quorum", message_ttl=1, dead_letter_exchange="absent"),
                                 **AT_LEAST_ONCE})
-    assert loss_of(cluster, "--unset", "x-overflow") is None
+    assert loss_of(cluster, "--unset", "x-dead-letter-strategy") is None
     fill(cluster, "q", 5)
     wait_until(lambda: cluster.queue_row("n1", "q", "messages_dlx")["messages_dlx"] == 5, "the dead letters")
-    for name in "x-overflow", "x-dead-letter-strategy", "x-dead-letter-exchange":
+    assert loss_of(cluster, "--unset", "x-overflow") is None
+    for name in "x-dead-letter-strategy", "x-dead-letter-exchange":
         assert loss_of(cluster, "--unset", name) == at_most(5)
     assert loss_of(cluster, "--set", "x-dead-letter-exchange=other") is None
 

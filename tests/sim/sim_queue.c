@@ -144,7 +144,9 @@ void sim_queue_start(struct sim *s)
             x->books[i] = mem_zalloc(sizeof(*x->books[i]));
             x->books[i]->slot = i;
             draw_settings(s, &x->books[i]->settings);
-            x->books[i]->settings.rules = sim_kept_rules(s, i);
+            if (sim_kept_rules(s, i)) {
+                x->books[i]->settings.rules = sim_kept_rules(s, i);
+            }
             sim_delay_draw(s, x->books[i]);
             x->books[i]->has_credit = sim_chance(s, sim_theme_command(&s->theme, SIM_CREDIT_CHANGES, 3));
         }

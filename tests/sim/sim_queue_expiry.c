@@ -19,6 +19,7 @@ struct sim_forwarder {
     struct book *book;
     queue_forwarded_fn *done;  // NULL once it is closed.
     void *done_ctx;
+    enum queue_letter_rule rule;  // All letters of a queue have the same here.
 };
 
 void sim_expiry_draw(struct sim *s, struct queue_settings *q)
@@ -26,14 +27,16 @@ void sim_expiry_draw(struct sim *s, struct queue_settings *q)
     if (!sim_chance(s, 2)) {
         return;
     }
-    q->dead_lettering = sim_chance(s, 3) ? QUEUE_DEAD_LETTER_AT_MOST_ONCE : QUEUE_DEAD_LETTER_AT_LEAST_ONCE;
+    static const struct queue_rules named_strategy = {.has_own_strategy = 1};
+    q->dead_lettering = sim_chance(s, 3) ? QUEUE_DEAD_LETTER_AT_LEAST_ONCE : QUEUE_DEAD_LETTER_AT_MOST_ONCE;
+    q->rules = sim_chance(s, 2) ? &named_strategy : NULL;
     q->dead_letter_exchange = span_str("dlx");
     q->has_message_ttl = !sim_chance(s, 3);
     q->message_ttl_ms = (int64_t)sim_range(s, 0, TTL_MAX_MS);
     q->delivery_limit = sim_chance(s, 2) ? 1 : -1;
     q->retry = rng_below(&s->rng, QUEUE_RETRY_ALL + 1) & QUEUE_RETRY_ALL;
     q->retry_min_ms = (int64_t)sim_range(s, 1, 200);
-    if (q->dead_lettering == QUEUE_DEAD_LETTER_AT_MOST_ONCE && sim_chance(s, 2)) {
+    if (sim_chance(s, 2)) {
         q->overflow = QUEUE_OVERFLOW_DROP_HEAD;
     }
 }
@@ -51,7 +54,8 @@ int64_t sim_expiry_of_publish(struct sim *s, const struct book *b, struct messag
 
 bool sim_expiry_is_accounted(const struct book *b, const struct message *m)
 {
-    if (b->settings.dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE) {
+    if (b->settings.dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE ||
+        queue_settings_await_targets(&b->settings)) {
         return m->has_reached_exchange || (m->settler && !m->is_discarded);
     }
     return m->settler || b->settings.dead_lettering == QUEUE_DEAD_LETTER_AT_MOST_ONCE;
@@ -107,14 +111,22 @@ static void answer(struct sim *s, void *arg, uint64_t both)
 {
     struct sim_forwarder *f = arg;
     const bool is_refused = !s->is_calm && sim_chance(s, 10);
-    f->book->messages[(uint16_t)both - 1].has_reached_exchange |= !is_refused;
+    const bool is_down = is_refused && sim_chance(s, 2);
+    const bool is_final = !is_down && queue_settings_await_targets(&f->book->settings);
+    f->book->messages[(uint16_t)both - 1].has_reached_exchange |= !is_refused || is_final;
     if (f->done) {
-        f->done(f->done_ctx, both >> 16, is_refused ? QUEUE_FORWARD_FAILED : QUEUE_FORWARDED);
+        // This exchange would take a second attempt of an at-most-once letter for a duplicate.
+        const bool is_awaited = is_down && f->rule != QUEUE_LETTER_AT_MOST_ONCE;
+        f->done(f->done_ctx, both >> 16,
+                is_awaited   ? QUEUE_FORWARD_AWAITED
+                : is_refused ? QUEUE_FORWARD_FAILED
+                             : QUEUE_FORWARDED);
         sim_node_wake(f->node, 0);
     }
 }
 
-static void forward(void *forwarder, const struct stored_message *m, uint64_t token, bool is_retried)
+static void forward(void *forwarder, const struct stored_message *m, uint64_t token,
+                    enum queue_letter_rule rule)
 {
     struct sim_forwarder *f = forwarder;
     struct sim *s = f->node->sim;
@@ -128,7 +140,7 @@ static void forward(void *forwarder, const struct stored_message *m, uint64_t to
         return;
     }
     struct message *x = &f->book->messages[id - 1];
-    const char *wrong = what_is_wrong(s, x, m->annotations, is_retried);
+    const char *wrong = what_is_wrong(s, x, m->annotations, rule != QUEUE_LETTER_AT_MOST_ONCE);
     wrong = wrong ? wrong : sim_delay_what_is_wrong(s, f->book, x);
     wrong = wrong ? wrong : sim_credit_what_is_wrong(s, f->book, x, m->header, true);
     if (wrong) {
@@ -136,6 +148,7 @@ static void forward(void *forwarder, const struct stored_message *m, uint64_t to
                       wrong);
     }
     x->is_forwarded = true;
+    f->rule = rule;
     sim_node_at(f->node, sim_range(s, SIM_US, 30 * SIM_MS), answer, f, token << 16 | id, NULL);
 }
 

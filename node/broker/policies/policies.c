@@ -73,11 +73,18 @@ uint32_t policy_targets(const struct broker_policy *p)
 {
     uint32_t targets = targets_named(p->apply_to);
     for (unsigned type = 0; type < queue_type_count(); type++) {
-        if (!policy_definition_fits(type, p->definition)) {
+        if (!policy_definition_fits(type, p->definition) ||
+            (p->skips_classic && policy_strategy_is_new(type))) {
             targets &= ~(1u << type);
         }
     }
     return targets;
+}
+
+static bool has_strategy(struct span definition)
+{
+    struct table_value strategy;
+    return table_find(definition, POLICY_STRATEGY, &strategy);
 }
 
 // Gives the text, or NULL if the definition has none.
@@ -104,6 +111,7 @@ static struct policy *policy_create(struct span name, bool is_operator, struct s
                                     .priority = r->priority,
                                     .definition = span_of(r->definition.data, r->definition.len),
                                     .is_operator = is_operator};
+    p->pub.skips_classic = !r->strategy_fits_classic && has_strategy(p->pub.definition);
     char *upstreams = upstream_pattern_of(p->pub.definition);
     if (upstreams) {
         p->upstreams = mem_alloc(sizeof(*p->upstreams));
@@ -603,19 +611,22 @@ static struct meta_path path_policy(const char *vhost, const char *name, bool is
     return path_in_vhost(span_str(vhost), buf_span(leaf));
 }
 
-static Warren__PolicyRecord record_of(const struct broker_policy *p)
+static Warren__PolicyRecord record_of(const struct broker_policy *p, uint32_t level)
 {
     Warren__PolicyRecord r = WARREN__POLICY_RECORD__INIT;
     r.pattern = record_text(p->pattern);
     r.apply_to = record_text(p->apply_to);
     r.priority = p->priority;
     r.definition = record_bytes(p->definition);
+    r.strategy_fits_classic = feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, level) && !p->skips_classic &&
+                              has_strategy(p->definition);
     return r;
 }
 
-void policy_record_put(struct meta_command *c, const char *vhost, const struct broker_policy *p)
+void policy_record_put(struct meta_command *c, const char *vhost, const struct broker_policy *p,
+                       uint32_t level)
 {
-    const Warren__PolicyRecord r = record_of(p);
+    const Warren__PolicyRecord r = record_of(p, level);
     struct buf leaf = {0}, payload = {0};
     record_pack(&payload, &r.base);
     const struct meta_path path = path_policy(vhost, p->name, p->is_operator, &leaf);
@@ -662,7 +673,7 @@ void broker_policy_put(struct broker *b, const char *vhost, const struct broker_
         record_refuse(b, &why, done, ctx);
         return;
     }
-    const Warren__PolicyRecord r = record_of(p);
+    const Warren__PolicyRecord r = record_of(p, broker_level(b));
     edit_policy(b, vhost, p->name, p->is_operator, &r, done, ctx);
 }
 

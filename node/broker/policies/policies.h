@@ -14,6 +14,9 @@ struct broker_policy {
     int64_t priority;
     struct span definition;  // A field table without its length (node/queue/policy/policy.h).
     bool is_operator;
+    // It has dead-letter-strategy, and was set before classic queues had that key. Its limits and TTLs must
+    // not begin to remove their messages because of an upgrade.
+    bool skips_classic;
 };
 typedef void broker_policy_fn(void *ctx, const struct broker_policy *p);
 

@@ -191,7 +191,7 @@ void policy_draft_commit(struct policy_draft *d, struct broker *b, const char *v
         if (bytes > META_PAYLOAD_MAX) {
             break;
         }
-        policy_record_put(&c, vhost, p);
+        policy_record_put(&c, vhost, p, broker_level(b));
     }
     policy_version_raise(&c, span_str(vhost));
     struct op *op = op_create(b, NULL, span_str(""), done, ctx);

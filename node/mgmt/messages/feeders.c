@@ -186,7 +186,7 @@ static void visit_queue(struct feeders *f, const struct broker_queue *q)
 {
     struct search *s = &f->search;
     struct feeder *feeder = feeder_of(f, q);
-    const bool waits_for_room = s->is_refusing && s->list < s->direct && feeder->room.counts_dead_letters;
+    const bool waits_for_room = s->is_refusing && s->list < s->direct && feeder->room.retries_dead_letters;
     if (feeder->search == s->number || waits_for_room) {
         return;
     }

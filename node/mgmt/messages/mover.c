@@ -284,7 +284,7 @@ static void follow_expiry(struct mover *m, size_t i, const struct queue_publish 
         const struct broker_queue *next = route.queues[k];
         arrives |= next != from.queue;  // Otherwise it is dropped as a cycle.
         const struct room room = mover_room_of(next);
-        const bool waits_for_room = room.limit == ROOM_REFUSES && account->room.counts_dead_letters;
+        const bool waits_for_room = room.limit == ROOM_REFUSES && account->room.retries_dead_letters;
         const bool is_limited = room.limit != ROOM_UNLIMITED;
         if (next == from.queue || waits_for_room || (!is_limited && !room.forwards_expired)) {
             continue;

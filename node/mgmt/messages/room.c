@@ -16,7 +16,7 @@ static void shorten_life(struct room *r, enum room_expiry expiry, uint64_t ms)
 
 void room_end_forwarding(struct room *r)
 {
-    if (r->counts_dead_letters) {
+    if (r->retries_dead_letters) {
         return;  // They wait in the queue.
     }
     r->forwards_expired = false;
@@ -31,7 +31,8 @@ struct room room_of(const struct queue_settings *settings, const struct queue_ru
         .is_log = is_log,
         .counts_bodies_only = !is_log && (settings->is_classic || rules->counts_bodies_only),
         .has_dead_letter_exchange = settings->dead_lettering != QUEUE_DEAD_LETTER_NONE,
-        .counts_dead_letters = settings->dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE};
+        .counts_dead_letters = queue_settings_count_dead_letters(settings),
+        .retries_dead_letters = settings->dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE};
     if (r.max_count == UINT64_MAX && r.max_bytes == UINT64_MAX) {
         r.limit = ROOM_UNLIMITED;
     } else if (is_log) {

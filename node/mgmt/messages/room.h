@@ -24,7 +24,8 @@ struct room {
     enum room_limit limit;
     uint64_t max_count, max_bytes;  // UINT64_MAX: no limit.
     bool is_log, counts_bodies_only, counts_dead_letters;
-    enum room_expiry expiry;  // Whichever comes first.
+    bool retries_dead_letters;  // They stay in the queue if they have no route or are refused.
+    enum room_expiry expiry;    // Whichever comes first.
     uint64_t lifetime_ms;
     bool forwards_expired;  // Its TTL loses nothing, as long as the dead-letter exchange leads to a queue.
     uint64_t ttl_ms;

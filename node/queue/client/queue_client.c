@@ -486,6 +486,13 @@ bool queue_session_was_refused(const struct queue_session *s)
     return s->head.ops == &session_ops && s->state == SESSION_ATTACHED;
 }
 
+void queue_session_set_patient(struct queue_session *s)
+{
+    if (s->head.ops == &session_ops) {
+        s->is_patient = true;
+    }
+}
+
 uint64_t queue_session_number(const struct queue_session *s)
 {
     return s->head.ops == &session_ops ? s->id.counter : 0;

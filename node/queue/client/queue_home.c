@@ -11,7 +11,7 @@
 // A node that is silent for this long counts as down. A node whose process is known to be gone counts at
 // once.
 #define SILENCE_NS 10000000000ull
-// Dead letters wait this long for the node of their target.
+// At-most-once dead letters wait this long for the node of their target.
 #define AWAITED_NS 60000000000ull
 // How long a publish may wait for a node whose disk is already known to be stalled.
 #define STALL_GRACE_NS NS_PER_S
@@ -110,12 +110,21 @@ static void give_up(struct queue_session *s)
     queue_session_end_waits(s);
 }
 
+// Its owner would send rejected publishes again, and a node that was only silent would then have them twice.
+static bool awaits_outcomes(const struct queue_session *s)
+{
+    const struct queue_target *t = &s->link->target;
+    const struct queue_node *home = map_get(&s->service->nodes, t->members[0].node_id);
+    const bool has_ended = t->is_damaged || (home && home->is_known && home->verdict == NODE_DEAD);
+    return s->is_patient && !s->is_closing && !has_ended && s->in_doubt > s->applied[QUEUE_STREAM_PUBLISH];
+}
+
 void queue_home_give_up(struct queue_link *l)
 {
     list_each(item, &l->sessions)
     {
         struct queue_session *s = list_entry(item, struct queue_session, in_link);
-        if (s->state == SESSION_SEEKING) {
+        if (s->state == SESSION_SEEKING && !awaits_outcomes(s)) {
             give_up(s);
         }
     }
@@ -158,7 +167,8 @@ bool queue_node_is_stalled(struct queue_service *q, uint32_t node)
 void queue_home_check_stall(struct queue_session *s, uint64_t now)
 {
     const struct queue_pending *p = &s->pending[QUEUE_STREAM_PUBLISH];
-    if (p->count == 0 || s->state == SESSION_ENDED || queue_is_replicated(&s->link->target)) {
+    if (p->count == 0 || s->state == SESSION_ENDED || s->is_patient ||
+        queue_is_replicated(&s->link->target)) {
         return;
     }
     const struct queue_node *home = map_get(&s->service->nodes, s->link->target.members[0].node_id);

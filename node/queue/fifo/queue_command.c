@@ -120,6 +120,10 @@ static enum rc decode_forwarded(struct reader *r, struct queue_command *out)
     out->forwarded.lost = reader_u32(r);
     out->forwarded.cycles = reader_u32(r);
     out->forwarded.indexes = reader_span(r, (size_t)reader_u32(r) * sizeof(uint64_t));
+    const bool has_untaken =
+        reader_left(r) > 0 && feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, queue_command_level(&out->fixed));
+    out->forwarded.untaken =
+        has_untaken ? reader_span(r, (size_t)reader_u32(r) * sizeof(uint64_t)) : (struct span){0};
     return reader_end(r);
 }
 

@@ -34,7 +34,9 @@ enum queue_command_kind {
     // The rest need CLUSTER_LEVEL_THIRD.
     QUEUE_COMMAND_SETTINGS = 14,   // As CONFIGURE, with the settings that CONFIGURE has no room for.
     QUEUE_COMMAND_TICK = 15,       // Time has passed. i64: the stamp minus the leader's wall clock.
-    QUEUE_COMMAND_FORWARDED = 16,  // Dead letters leave. u32 lost, u32 cycles (both only counted), u32 n, n x u64 index.
+    // Dead letters leave. u32 lost, u32 cycles (both only counted), u32 n, n x u64 index. With FEATURE_SAFE_DEAD_LETTERS,
+    // those of them that no target has taken may follow in the same form and order.
+    QUEUE_COMMAND_FORWARDED = 16,
     QUEUE_COMMAND_REMOVE = 20,     // An operator deletes or moves messages. u8 is_moved, u32 n, n x u64 index, ascending.
     QUEUE_COMMAND_REPLICATION = 35,  // CLUSTER_LEVEL_FOURTH. u8 enum queue_replication.
     QUEUE_COMMAND_AHEAD = 40,  // CLUSTER_LEVEL_FOURTH. u32: how many messages the leader may deliver early.
@@ -218,6 +220,7 @@ struct queue_command {
         struct {
             uint32_t lost, cycles;
             struct span indexes;  // Whole u64, not aligned, in the order of the dead letters.
+            struct span untaken;  // Likewise.
         } forwarded;
         struct {
             struct span indexes;  // As in `forwarded`.

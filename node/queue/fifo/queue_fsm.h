@@ -309,6 +309,8 @@ struct span queue_fsm_added(const struct queue_fsm *f, uint64_t index);
 uint64_t queue_fsm_dead_count(const struct queue_fsm *f);
 // The settings under which the dead letter at `position` (0: the oldest) has died. Borrowed until the next change.
 const struct queue_settings *queue_fsm_dead_settings(const struct queue_fsm *f, uint64_t position);
+// Copies the oldest dead letters behind the window, at most `most` of them. Returns how many.
+uint32_t queue_fsm_dead_behind(const struct queue_fsm *f, struct queue_dead_letter *out, uint32_t most);
 // Removes the letters of the window that have these indexes (u64, in the window's order). Returns how many it found.
 // Apart from apply, only the leader of a queue that has been deleted calls this.
 uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes);

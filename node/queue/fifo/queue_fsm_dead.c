@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Dead letters in the state machine: messages that have died and wait for the leader to forward them.
 //
-// Both strategies keep a dead letter here, because its log entry must stay until the leader has read it. They
+// Every strategy keeps a dead letter here, because its log entry must stay until the leader has read it. They
 // differ in when the leader proposes QUEUE_COMMAND_FORWARDED (node/queue/leader/queue_forward.c).
 //
 // With FEATURE_LASTING_DEAD_LETTERS a letter belongs to the exchange that was set when it died. Neither a
@@ -16,6 +16,20 @@
 uint64_t queue_fsm_dead_count(const struct queue_fsm *f)
 {
     return f->extra ? f->extra->window_count + f->extra->dead.count : 0;
+}
+
+uint32_t queue_fsm_dead_behind(const struct queue_fsm *f, struct queue_dead_letter *out, uint32_t most)
+{
+    const struct queue_bucket *b = &queue_fsm_extra(f)->dead;
+    uint32_t count = 0, at = b->head_at;
+    for (const struct queue_chunk *c = b->head; c && count < most; c = c->next, at = 0) {
+        for (const uint32_t end = c == b->tail ? b->tail_at : c->cap; at < end && count < most; at++) {
+            const uint64_t word = queue_chunk_word(c, at);
+            out[count].ref = c->items[at];
+            memcpy(&out[count++].death, &word, sizeof(word));
+        }
+    }
+    return count;
 }
 
 static void window_push(struct queue_extra *extra, struct queue_dead_letter letter)
@@ -174,6 +188,15 @@ static void refill_window(struct queue_extra *extra)
     }
 }
 
+// Searches from `first` on. Returns the window's count if the letter is missing, because a purge came first.
+static uint32_t find_in_window(const struct queue_extra *extra, uint64_t index, uint32_t first)
+{
+    while (first < extra->window_count && queue_ref_index(extra->window[first].ref) != index) {
+        first++;
+    }
+    return first;
+}
+
 uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes)
 {
     struct queue_extra *extra = f->extra;
@@ -182,24 +205,46 @@ uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes)
     }
     uint32_t next = 0, removed = 0;
     for (struct reader r = reader_of(indexes); reader_left(&r) > 0;) {
-        const uint64_t index = reader_u64(&r);
-        // It is missing if a purge came first.
-        for (uint32_t i = next; i < extra->window_count; i++) {
-            if (queue_ref_index(extra->window[i].ref) == index) {
-                leave_former(extra, i - removed++);
-                queue_keep_dead(f, extra->window[i].ref, extra->window[i].death);
-                drop_letter(f, &extra->window[i]);
-                next = i + 1;
-                break;
-            }
+        const uint32_t i = find_in_window(extra, reader_u64(&r), next);
+        if (i < extra->window_count) {
+            leave_former(extra, i - removed++);
+            queue_keep_dead(f, extra->window[i].ref, extra->window[i].death);
+            drop_letter(f, &extra->window[i]);
+            next = i + 1;
         }
     }
     refill_window(extra);
     return removed;
 }
 
+// No target has taken the letter at this position of the window. Nobody has asked for its loss if the default
+// delivery limit removed it.
+static void keep_if_unasked(struct queue_fsm *f, uint32_t position)
+{
+    const struct queue_dead_letter letter = f->extra->window[position];
+    if (feature_is_enabled(FEATURE_LASTING_KEPT, f->command_level) &&
+        letter.death.reason == MESSAGE_DELIVERY_LIMIT &&
+        queue_settings_have_default_limit(queue_fsm_dead_settings(f, position))) {
+        queue_keep_without_policy(f, letter.ref);
+    }
+}
+
+static void note_untaken(struct queue_fsm *f, struct span indexes)
+{
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    uint32_t next = 0;
+    for (struct reader r = reader_of(indexes); reader_left(&r) > 0;) {
+        const uint32_t position = find_in_window(extra, reader_u64(&r), next);
+        if (position < extra->window_count) {
+            keep_if_unasked(f, position);
+            next = position + 1;
+        }
+    }
+}
+
 void queue_dead_forwarded(struct queue_fsm *f, const struct queue_command *c)
 {
+    note_untaken(f, c->forwarded.untaken);
     queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, c->forwarded.lost);
     queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_CYCLE, c->forwarded.cycles);
     queue_account_count_forwarded(f, queue_fsm_remove_dead(f, c->forwarded.indexes));
@@ -237,13 +282,23 @@ static bool has_same_route(const struct queue_settings *a, const struct queue_se
            span_equal(a->dead_letter_key, b->dead_letter_key);
 }
 
+static bool treats_letters_alike(const struct queue_fsm *f, const struct queue_settings *next)
+{
+    const struct queue_settings *s = &f->settings;
+    return has_same_route(s, next) &&
+           (!feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, f->command_level) ||
+            (queue_settings_await_targets(s) == queue_settings_await_targets(next) &&
+             queue_settings_have_default_strategy(s) == queue_settings_have_default_strategy(next) &&
+             queue_settings_have_default_limit(s) == queue_settings_have_default_limit(next)));
+}
+
 void queue_dead_configure(struct queue_fsm *f, const struct queue_settings *next)
 {
     uint64_t current;
     if (!feature_is_enabled(FEATURE_LASTING_DEAD_LETTERS, f->command_level)) {
         const uint64_t most = next->dead_lettering == QUEUE_DEAD_LETTER_NONE ? UINT64_MAX : 0;
         queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, drop_oldest(f, most));
-    } else if (count_current(f, &current) && current > 0 && !has_same_route(&f->settings, next)) {
+    } else if (count_current(f, &current) && current > 0 && !treats_letters_alike(f, next)) {
         queue_dead_push_former(f, current, &f->settings);
     }
 }

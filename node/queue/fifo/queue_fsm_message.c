@@ -144,13 +144,13 @@ static int64_t four_fifths(int64_t limit)
     return limit < 0 ? limit : limit / 5 * 4 + limit % 5 * 4 / 5;
 }
 
-// Unacknowledged messages do not count. Dead letters do if the queue has promised to keep them. Messages
-// with a delay do if the queue refuses publishes, because it cannot refuse them later.
-static bool is_over(const struct queue_fsm *f, int64_t max_length, int64_t max_bytes)
+// What length limits count. Unacknowledged messages do not count. Messages with a delay do if the queue
+// refuses publishes, because it cannot refuse them later.
+static struct queue_load limited_load(const struct queue_fsm *f)
 {
     uint64_t count = f->ready_count, bytes = f->ready_bytes;
     if (f->extra) {
-        const bool keeps_dead = f->settings.dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE;
+        const bool keeps_dead = queue_settings_count_dead_letters(&f->settings);
         count += f->extra->omitted.count;
         bytes += f->extra->omitted.bytes;
         count += f->extra->delayed.count + (keeps_dead ? queue_fsm_dead_count(f) : 0);
@@ -160,7 +160,20 @@ static bool is_over(const struct queue_fsm *f, int64_t max_length, int64_t max_b
             bytes += f->extra->schedule.bytes;
         }
     }
-    return exceeds(max_length, count) || exceeds(max_bytes, bytes);
+    return (struct queue_load){.count = count, .bytes = bytes};
+}
+
+static bool is_over(const struct queue_fsm *f, int64_t max_length, int64_t max_bytes)
+{
+    const struct queue_load load = limited_load(f);
+    return exceeds(max_length, load.count) || exceeds(max_bytes, load.bytes);
+}
+
+// With reject-publish, a quorum queue refuses publishes after one has taken it over a limit. In all other
+// cases a queue refuses the one that would.
+static bool refuses_late(const struct queue_settings *s)
+{
+    return !s->is_classic && s->overflow == QUEUE_OVERFLOW_REJECT_PUBLISH;
 }
 
 static bool is_over_allowance(const struct queue_fsm *f)
@@ -188,33 +201,31 @@ void queue_fsm_enforce_limits(struct queue_fsm *f)
         while (!f->has_more && is_over_allowance(f) && ready_form(f)->pop_for_limit(f, &m)) {
             queue_fsm_die_counted(f, m, MESSAGE_MAXLEN);
         }
+    } else if (!refuses_late(s)) {
+        f->is_rejecting = false;
     } else if (f->is_rejecting) {
         f->is_rejecting = is_over(f, four_fifths(s->max_length), four_fifths(s->max_length_bytes));
     } else {
-        f->is_rejecting = !s->is_classic && is_over(f, s->max_length, s->max_length_bytes);
+        f->is_rejecting = is_over(f, s->max_length, s->max_length_bytes);
     }
 }
 
-// A quorum queue refuses publishes after one has taken it over a limit. A classic queue refuses the one that
-// would.
 static bool refuses(const struct queue_fsm *f, uint64_t size)
 {
     const struct queue_settings *s = &f->settings;
-    if (!s->is_classic) {
+    if (s->overflow == QUEUE_OVERFLOW_DROP_HEAD || refuses_late(s)) {
         return f->is_rejecting;
     }
-    const struct queue_schedule *later = &queue_fsm_extra(f)->schedule;
-    const struct queue_load omitted = queue_fsm_extra(f)->omitted;
-    return s->overflow != QUEUE_OVERFLOW_DROP_HEAD &&
-           (exceeds(s->max_length, f->ready_count + omitted.count + later->count + 1) ||
-            exceeds(s->max_length_bytes, f->ready_bytes + omitted.bytes + later->bytes + size));
+    const struct queue_load load = limited_load(f);
+    return exceeds(s->max_length, load.count + 1) || exceeds(s->max_length_bytes, load.bytes + size);
 }
 
-// Nobody would send an at-most-once dead letter again, so a quorum queue takes it beyond its limit, as in
-// RabbitMQ. Every other message with annotations comes from a sender that keeps it.
+// Only an at-least-once dead letter is sent again after a refusal, so a quorum queue with reject-publish
+// takes the others beyond its limit, as in RabbitMQ. Every other message with annotations comes from a sender
+// that keeps it.
 static bool passes_limit(const struct queue_fsm *f, const struct queue_command *c)
 {
-    return !f->settings.is_classic && c->enqueue.fixed.annotations_len > 0 &&
+    return refuses_late(&f->settings) && c->enqueue.fixed.annotations_len > 0 &&
            !(c->fixed.flags & QUEUE_FLAG_IS_RETRIED) &&
            feature_is_enabled(FEATURE_DEAD_LETTERS_OVER_LIMIT, f->command_level);
 }

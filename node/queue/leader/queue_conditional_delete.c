@@ -74,6 +74,10 @@ enum rc queue_delete_ask(struct queue_replica *r, uint8_t conditions, struct que
     if (is_deciding(r)) {
         return RC_BUSY;
     }
+    // After a deletion they would depend on this node's memory. The asker judges by the same counts.
+    if ((conditions & QUEUE_IF_EMPTY) && queue_forward_is_held_up(r)) {
+        info->delayed += info->dead_letters;
+    }
     if (queue_failed_condition(conditions, info) != 0) {
         return RC_OK;
     }

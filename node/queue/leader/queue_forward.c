@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Dead-lettering on the leader: it takes letters from the state's window to the dead-letter exchange.
 //
-// The strategies differ in the order of two steps. At least once: publish, wait for every confirm, then
-// commit that the letter leaves; a failure is retried, and a new leader publishes again what has not left. At
-// most once: copy the message, commit that the letter leaves, then publish; a failure is counted.
+// Most letters are published first. When every target has answered, the leader commits that they leave, and a
+// new leader publishes again what has not left. Nobody waits for that commit: the next letters start as soon
+// as it is proposed. At most once, the order is the reverse: copy the message, commit that the letter leaves,
+// then publish. choose_rule decides between the two.
 //
 // A letter is routed before either step. If all its targets are down it stays in the queue, where it is safe.
 #include "node/base/cluster_time.h"
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/base/retry.h"
@@ -22,6 +24,7 @@ enum {
         2000 * QUEUE_NS_PER_MS,  // The sessions with the targets stay open this long after the last letter.
 };
 #define WARN_INTERVAL_NS 60000000000ull
+#define OVERDUE_NS 5000000000ull  // As long as a deletion waits for dead letters.
 static const char *const TARGET_IS_DOWN = "the node of a target is down";
 
 static void set_bytes(struct queue_forwarding *w, struct flight *flight, uint64_t bytes)
@@ -51,6 +54,21 @@ struct letter_holdup queue_letter_holdup(struct queue_service *q, uint64_t group
                                   oldest->has_no_route};
 }
 
+bool queue_forward_is_held_up(const struct queue_replica *r)
+{
+    const struct queue_forwarding *w = queue_forwarding_of(r);
+    uint32_t pos = 0;
+    for (const struct flight *flight; w && (flight = map_next(&w->flights, &pos, NULL, NULL)) != NULL;) {
+        const bool is_overdue =
+            flight->state == FLIGHT_SENT && queue_service_now(r->service) - flight->made_at >= OVERDUE_NS;
+        if (flight->rule != QUEUE_LETTER_AT_MOST_ONCE &&
+            (is_overdue || flight->awaits_target || flight->state == FLIGHT_FAILED)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 // ---- outcomes ----
 
 static void put_off(struct queue_forwarding *w, struct flight *flight, enum flight_state state,
@@ -70,6 +88,20 @@ static void put_off(struct queue_forwarding *w, struct flight *flight, enum flig
         log_warning("%s keeps %llu messages that wait to be dead-lettered: %s", w->title.text,
                     (unsigned long long)count, why);
     }
+}
+
+static void await_target(struct queue_forwarding *w, struct flight *flight)
+{
+    flight->awaits_target = flight->rule != QUEUE_LETTER_AT_MOST_ONCE;
+    put_off(w, flight, FLIGHT_FAILED, TARGET_IS_DOWN);
+}
+
+// While a vhost hands over to its standby, its queues refuse messages without being full.
+static bool retries_failure(const struct queue_forwarding *w, const struct flight *flight)
+{
+    const struct queue_rules *rules = queue_rules_of(&queue_replica_state(w->replica)->settings);
+    return flight->rule == QUEUE_LETTER_AT_LEAST_ONCE ||
+           (w->role == FORWARDING_LEADS && rules->standby_mode != QUEUE_SERVING);
 }
 
 // A forwarding that no longer leads reports its losses when it ends.
@@ -93,23 +125,24 @@ static void on_forwarded(void *ctx, uint64_t token, enum queue_forwarded outcome
     }
     assert(flight->state == FLIGHT_SENT);
     queue_forwarding_wake(w);
-    const bool is_awaited = outcome == QUEUE_FORWARD_AWAITED,
-               has_failed = is_awaited || outcome == QUEUE_FORWARD_FAILED;
-    if (!flight->is_at_least_once && is_awaited && w->service->stop_step < QUEUE_STOP_FINISH) {
+    const bool is_awaited = outcome == QUEUE_FORWARD_AWAITED;
+    const bool has_failed = outcome != QUEUE_FORWARDED && outcome != QUEUE_FORWARD_CYCLE;
+    if (flight->leaves_first && is_awaited && w->service->stop_step < QUEUE_STOP_FINISH) {
         put_off(w, flight, FLIGHT_OWED, TARGET_IS_DOWN);
         return;
     }
     set_bytes(w, flight, 0);
     w->cycles += outcome == QUEUE_FORWARD_CYCLE;
-    if (!flight->is_at_least_once) {
+    if (!flight->leaves_first && is_awaited) {
+        await_target(w, flight);
+    } else if (!flight->leaves_first && has_failed && retries_failure(w, flight)) {
+        put_off(w, flight, FLIGHT_FAILED, "a target refuses them or is gone");
+    } else {
         if (has_failed) {
             count_lost(w, "a target has refused it, is down or is gone");
         }
-        flight->state = FLIGHT_DONE;
-    } else if (has_failed) {
-        put_off(w, flight, FLIGHT_FAILED, is_awaited ? TARGET_IS_DOWN : "a target refuses them or is down");
-    } else {
-        flight->state = FLIGHT_MAY_LEAVE;
+        flight->is_untaken = outcome == QUEUE_FORWARD_FAILED;
+        flight->state = flight->leaves_first ? FLIGHT_DONE : FLIGHT_MAY_LEAVE;
     }
 }
 
@@ -157,18 +190,47 @@ static void record_death(struct queue_forwarding *w, struct queue_death death,
     m->annotations = buf_span(&w->annotations);
 }
 
-// A letter with the exchange and keys that some settings give it. It borrows from those settings.
+struct treatment {
+    enum queue_letter_rule rule;
+    bool leaves_first;
+};
+
+static struct treatment choose_rule(const struct queue_forwarding *w, const struct queue_dead_letter *letter,
+                                    const struct queue_settings *settings)
+{
+    if (settings->dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE) {
+        return (struct treatment){.rule = QUEUE_LETTER_AT_LEAST_ONCE};
+    }
+    const struct treatment at_most_once = {.rule = QUEUE_LETTER_AT_MOST_ONCE, .leaves_first = true};
+    if (!feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, queue_service_level(w->service)) ||
+        !queue_settings_have_default_strategy(settings) || w->replica->is_volatile) {
+        return at_most_once;
+    }
+    if (queue_settings_await_targets(settings)) {
+        // A transient letter is published first too, so that it keeps its place among the persistent ones.
+        const bool is_transient = (letter->ref & QUEUE_REF_TRANSIENT) && queue_replica_is_single(w->replica);
+        return (struct treatment){.rule = is_transient ? QUEUE_LETTER_AT_MOST_ONCE
+                                                       : QUEUE_LETTER_UNTIL_CONFIRMED};
+    }
+    // The queue keeps such a message unless a target takes it, so it must learn the outcome first.
+    if (letter->death.reason == MESSAGE_DELIVERY_LIMIT && queue_settings_have_default_limit(settings)) {
+        return (struct treatment){.rule = QUEUE_LETTER_AT_MOST_ONCE};
+    }
+    return at_most_once;
+}
+
+// A letter with the exchange, keys and treatment that some settings give it. It borrows from those settings.
 struct addressed {
     struct stored_message message;
     struct queue_routed routed;
-    enum queue_dead_lettering strategy;
+    struct treatment treatment;
 };
 
-static struct addressed address(const struct queue_forwarding *w, const struct stored_message *m,
-                                const struct queue_settings *settings)
+static struct addressed address(const struct queue_forwarding *w, const struct queue_dead_letter *letter,
+                                const struct stored_message *m, const struct queue_settings *settings)
 {
-    struct addressed a = {.message = *m, .strategy = (enum queue_dead_lettering)settings->dead_lettering};
-    if (a.strategy == QUEUE_DEAD_LETTER_NONE) {
+    struct addressed a = {.message = *m, .treatment = choose_rule(w, letter, settings)};
+    if (settings->dead_lettering == QUEUE_DEAD_LETTER_NONE) {
         return a;
     }
     a.message.exchange = settings->dead_letter_exchange;
@@ -178,7 +240,8 @@ static struct addressed address(const struct queue_forwarding *w, const struct s
         a.message.bcc = NULL;
     }
     const struct queue_hooks *hooks = &w->service->hooks;
-    a.routed = hooks->route ? hooks->route(w->forwarder, &a.message) : (struct queue_routed){.targets = 1};
+    a.routed = hooks->route ? hooks->route(w->forwarder, &a.message, a.treatment.rule)
+                            : (struct queue_routed){.targets = 1};
     return a;
 }
 
@@ -199,53 +262,55 @@ static bool may_route(struct queue_forwarding *w, const struct flight *flight)
 
 static void start_without_route(struct queue_forwarding *w, struct flight *flight, bool has_cycle)
 {
-    if (flight->is_at_least_once && w->role == FORWARDING_LEADS) {
+    if (flight->rule == QUEUE_LETTER_AT_LEAST_ONCE && w->role == FORWARDING_LEADS) {
         flight->has_no_route = true;
         put_off(w, flight, FLIGHT_FAILED, "they have no route from the dead-letter exchange");
-    } else if (has_cycle) {
+        return;
+    }
+    if (has_cycle) {
         w->cycles++;
-        flight->state = FLIGHT_MAY_LEAVE;
     } else {
         count_lost(w, "it has no route from the dead-letter exchange");
-        flight->state = FLIGHT_MAY_LEAVE;
     }
+    flight->is_untaken = true;
+    flight->state = FLIGHT_MAY_LEAVE;
 }
 
 static void start_addressed(struct queue_forwarding *w, struct flight *flight, const struct addressed *a)
 {
-    flight->is_at_least_once = a->strategy == QUEUE_DEAD_LETTER_AT_LEAST_ONCE;
-    flight->has_no_route = false;
+    flight->rule = a->treatment.rule;
+    flight->leaves_first = a->treatment.leaves_first;
+    flight->has_no_route = flight->awaits_target = false;
     if (a->routed.targets == 0) {
         start_without_route(w, flight, a->routed.has_cycle);
         return;
     }
     if (a->routed.awaited == a->routed.targets) {
-        put_off(w, flight, FLIGHT_FAILED, TARGET_IS_DOWN);
+        await_target(w, flight);
         return;
     }
     const struct queue_publish p = queue_publish_of(&a->message);
     const size_t size = queue_enqueue_size(&p);
     set_bytes(w, flight, (uint64_t)size * a->routed.targets);
-    if (flight->is_at_least_once) {
+    if (!flight->leaves_first) {
         flight->state = FLIGHT_SENT;
-        w->service->hooks.forward(w->forwarder, &a->message, flight->index, true);
+        w->service->hooks.forward(w->forwarder, &a->message, flight->index, flight->rule);
     } else {
         flight->state = FLIGHT_MAY_LEAVE;
         queue_enqueue_write(buf_extend(&flight->copy, size), size, (struct queue_session_id){0}, 0, 0, &p);
     }
 }
 
-// Reads and starts a letter of the window. Returns false if it has to wait for the disk; so do those behind
-// it.
-static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t position)
+// Reads and starts the letter at `position`. It is the first of `count` in an array, which are read together.
+// Returns false if it has to wait for the disk; so do those behind it.
+static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t position,
+                  const struct queue_dead_letter *letter, uint32_t count)
 {
     assert(flight->state == FLIGHT_NEW);
     const struct queue_fsm *f = queue_replica_state(w->replica);
-    const struct queue_dead_letter *letter = &f->extra->window[position];
     struct span payload;
     struct stored_message m;
-    const enum rc rc =
-        queue_reader_get(&w->reader, w->replica, letter, f->extra->window_count - position, &payload);
+    const enum rc rc = queue_reader_get(&w->reader, w->replica, letter, count, &payload);
     if (rc == RC_PENDING) {
         return false;
     }
@@ -264,56 +329,110 @@ static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t po
     add_annotations(w, queue_fsm_added(f, flight->index), &m, &annotated);
     record_death(w, letter->death, &f->settings, &m);
     const struct queue_settings *at_death = queue_fsm_dead_settings(f, position);
-    struct addressed a = address(w, &m, at_death);
-    if (a.routed.targets == 0 && a.strategy == QUEUE_DEAD_LETTER_AT_LEAST_ONCE && at_death != &f->settings) {
-        a = address(w, &m, &f->settings);  // It has no target to belong to, and the policy may be the repair.
+    struct addressed a = address(w, letter, &m, at_death);
+    if (a.routed.targets == 0 && a.treatment.rule != QUEUE_LETTER_AT_MOST_ONCE && at_death != &f->settings) {
+        // It has no target to belong to, and the policy may be the repair.
+        a = address(w, letter, &m, &f->settings);
     }
     start_addressed(w, flight, &a);
     buf_deinit(&annotated);
     return true;
 }
 
-static void start_window(struct queue_forwarding *w, bool may_start, bool is_retry)
+// One walk through the oldest letters, in their order.
+struct round {
+    bool may_start;
+    bool is_retry;
+    // Otherwise a retry tries only the oldest of the letters that await a target, and the rest once that one
+    // goes on. An outage may last for days, and each attempt reads its message.
+    bool retries_all;
+    bool has_probed;
+    bool has_barrier;  // The new flights of a round share one.
+    uint64_t barrier;
+    bool is_waiting;   // Later letters must not overtake one that waits.
+    bool has_copy;     // An earlier letter is published only after it has left.
+    uint32_t leaving;  // The letters for which the command that removes them is proposed.
+};
+
+// Returns NULL if there is no room for it.
+static struct flight *add_flight(struct queue_forwarding *w, struct round *round, uint64_t index)
 {
-    const struct queue_extra *extra = queue_fsm_extra(queue_replica_state(w->replica));
-    const struct queue_hooks *hooks = &w->service->hooks;
-    bool needs_barrier = hooks->route_barrier != NULL;  // The new flights of a round share one.
-    bool is_waiting = false;                            // Later letters must not overtake one that waits.
-    uint64_t barrier = 0;
-    w->round++;
-    for (uint32_t i = 0; i < extra->window_count; i++) {
-        const uint64_t index = queue_ref_index(extra->window[i].ref);
+    if (!round->may_start || map_count(&w->flights) >= FLIGHTS_MAX) {
+        return NULL;
+    }
+    if (!round->has_barrier && w->service->hooks.route_barrier) {
+        round->barrier = w->service->hooks.route_barrier(w->forwarder);
+        round->has_barrier = true;
+    }
+    struct flight *flight = mem_zalloc(sizeof(*flight));
+    flight->barrier = round->barrier;
+    flight->index = index;
+    flight->made_at = queue_service_now(w->service);
+    map_put(&w->flights, index, flight);
+    return flight;
+}
+
+static bool is_retried(struct round *round, const struct flight *flight)
+{
+    if (!flight->awaits_target) {
+        return round->is_retry;
+    }
+    const bool is_probe = round->is_retry && !round->has_probed;
+    round->has_probed = true;
+    return is_probe || round->retries_all;
+}
+
+static bool would_overtake(const struct queue_forwarding *w, const struct round *round,
+                           const struct queue_dead_letter *letter, uint32_t position)
+{
+    const struct queue_fsm *f = queue_replica_state(w->replica);
+    return round->has_copy && !choose_rule(w, letter, queue_fsm_dead_settings(f, position)).leaves_first;
+}
+
+// The first of `letters` is at the position `first`. Returns false if the round ends before the last.
+static bool start_letters(struct queue_forwarding *w, struct round *round,
+                          const struct queue_dead_letter *letters, uint32_t count, uint32_t first)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        const uint64_t index = queue_ref_index(letters[i].ref);
+        round->may_start &=
+            w->bytes < budget_window(w->service->config.budget, BUDGET_DEAD_LETTERS, FLIGHT_BYTES_MAX);
         struct flight *flight = map_get(&w->flights, index);
-        may_start = may_start && w->bytes < budget_window(w->service->config.budget, BUDGET_DEAD_LETTERS,
-                                                          FLIGHT_BYTES_MAX);
-        if (!flight && (!may_start || map_count(&w->flights) >= FLIGHTS_MAX)) {
-            break;  // Flights are made in the order of the window, so no later letter has one.
-        }
-        if (!flight && needs_barrier) {
-            barrier = hooks->route_barrier(w->forwarder);
-            needs_barrier = false;
-        }
+        flight = flight ? flight : add_flight(w, round, index);
         if (!flight) {
-            flight = mem_zalloc(sizeof(*flight));
-            flight->barrier = barrier;
-            flight->index = index;
-            flight->made_at = queue_service_now(w->service);
-            map_put(&w->flights, index, flight);
+            return false;  // Flights are made in the order of the letters, so no later letter has one.
         }
         flight->seen = w->round;
-        if (is_retry && flight->state == FLIGHT_FAILED) {
+        if (flight->state == FLIGHT_FAILED && is_retried(round, flight)) {
             flight->state = FLIGHT_NEW;
         }
-        if (!may_start || is_waiting || flight->state != FLIGHT_NEW) {
-            continue;
+        if (round->may_start && !round->is_waiting && flight->state == FLIGHT_NEW) {
+            const bool has_awaited = flight->awaits_target;
+            round->is_waiting = would_overtake(w, round, &letters[i], first + i) || !may_route(w, flight);
+            round->may_start = round->is_waiting || start(w, flight, first + i, &letters[i], count - i);
+            round->retries_all |= has_awaited && !flight->awaits_target;
         }
-        if (may_route(w, flight)) {
-            may_start = start(w, flight, i);
-        } else {
-            is_waiting = true;
-        }
+        round->has_copy |= flight->copy.len > 0;
+        round->leaving += flight->state == FLIGHT_LEAVING;
     }
-    if (may_start) {
+    return true;
+}
+
+// The log applies commands in their order. So the letters behind the window that will take the places of the
+// leaving ones can start already: they are in the window before any later command names them.
+static void start_window(struct queue_forwarding *w, struct round round)
+{
+    const struct queue_fsm *f = queue_replica_state(w->replica);
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    w->round++;
+    if (start_letters(w, &round, extra->window, extra->window_count, 0) && round.leaving > 0 &&
+        extra->dead.count > 0) {
+        w->behind.len = 0;
+        struct queue_dead_letter *behind = (void *)buf_extend(&w->behind, round.leaving * sizeof(*behind));
+        start_letters(w, &round, behind, queue_fsm_dead_behind(f, behind, round.leaving),
+                      extra->window_count);
+    }
+    if (round.may_start) {
         queue_reader_clear(&w->reader);
     }
 }
@@ -327,7 +446,7 @@ static void send_copy(struct queue_forwarding *w, struct flight *flight)
     const enum rc rc = queue_stored_message_decode(buf_span(&flight->copy), &w->keys, &m);
     assert(rc == RC_OK);
     flight->state = FLIGHT_SENT;
-    w->service->hooks.forward(w->forwarder, &m, flight->index, false);
+    w->service->hooks.forward(w->forwarder, &m, flight->index, QUEUE_LETTER_AT_MOST_ONCE);
 }
 
 // Goes on with the letters that have left the state.
@@ -347,8 +466,14 @@ static void finish_left(struct queue_forwarding *w, bool is_retry)
     }
 }
 
+static void put_indexes(struct buf *to, struct span indexes)
+{
+    buf_u32(to, (uint32_t)(indexes.len / sizeof(uint64_t)));
+    buf_span_bytes(to, indexes);
+}
+
 // Makes the letters with these indexes leave. Returns false if that has to be tried again.
-static bool leave(struct queue_forwarding *w, struct span indexes, uint64_t *leaves_at)
+static bool leave(struct queue_forwarding *w, struct span indexes, struct span untaken, uint64_t *leaves_at)
 {
     if (w->role == FORWARDING_ADOPTED) {
         *leaves_at = 0;
@@ -363,19 +488,24 @@ static bool leave(struct queue_forwarding *w, struct span indexes, uint64_t *lea
     struct buf body = {0};
     buf_u32(&body, (uint32_t)w->lost);
     buf_u32(&body, (uint32_t)w->cycles);
-    buf_u32(&body, (uint32_t)(indexes.len / sizeof(uint64_t)));
-    buf_span_bytes(&body, indexes);
+    put_indexes(&body, indexes);
+    if (untaken.len > 0 && feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, queue_service_level(w->service))) {
+        put_indexes(&body, untaken);
+    }
     const enum rc rc = queue_lead_propose(w->replica, QUEUE_COMMAND_FORWARDED, buf_span(&body), leaves_at);
     buf_deinit(&body);
     if (rc == RC_OK) {
         w->lost = w->cycles = 0;
+    }
+    if (rc == RC_OK && queue_fsm_extra(queue_replica_state(w->replica))->dead.count > 0) {
+        queue_forwarding_wake(w);  // The letters behind the window need not wait for the commit.
     }
     return rc == RC_OK;
 }
 
 static void start_leaving(struct queue_forwarding *w)
 {
-    w->command.len = 0;
+    w->command.len = w->untaken.len = 0;
     uint32_t pos = 0;
     for (struct flight *flight; (flight = map_next(&w->flights, &pos, NULL, NULL)) != NULL;) {
         const bool is_queued = flight->state == FLIGHT_NEW || flight->state == FLIGHT_FAILED ||
@@ -384,10 +514,13 @@ static void start_leaving(struct queue_forwarding *w)
             queue_flight_free(w, flight);  // It was purged.
         } else if (flight->state == FLIGHT_MAY_LEAVE) {
             buf_u64(&w->command, flight->index);
+            if (flight->is_untaken) {
+                buf_u64(&w->untaken, flight->index);
+            }
         }
     }
     uint64_t leaves_at;
-    if (!leave(w, buf_span(&w->command), &leaves_at)) {
+    if (!leave(w, buf_span(&w->command), buf_span(&w->untaken), &leaves_at)) {
         return;
     }
     pos = 0;
@@ -411,8 +544,7 @@ void queue_forward_extend_purge(const struct queue_replica *r, struct buf *comma
         }
     }
     if (indexes.len > 0) {
-        buf_u32(command, (uint32_t)(indexes.len / sizeof(uint64_t)));
-        buf_span_bytes(command, buf_span(&indexes));
+        put_indexes(command, buf_span(&indexes));
         buf_u64(command, extra->dead.count);
     }
     buf_deinit(&indexes);
@@ -423,13 +555,15 @@ void queue_forward_extend_purge(const struct queue_replica *r, struct buf *comma
 uint64_t queue_forwarding_run(struct queue_forwarding *w, bool may_start, uint64_t now)
 {
     // When a target is back, the letters that have waited for it go before those that have died since.
-    const bool has_news = w->nodes_changes != w->service->nodes_changes;
+    const bool has_news = w->nodes_changes != w->service->nodes_changes || w->retry_at == RETRY_ALL_AT_ONCE;
     const bool is_retry = w->retry_at != 0 && (now >= w->retry_at || has_news);
     w->nodes_changes = w->service->nodes_changes;
     w->retry_at = is_retry ? 0 : w->retry_at;
     finish_left(w, is_retry);
     if (w->role != FORWARDING_RETIRED) {
-        start_window(w, may_start, is_retry);
+        start_window(w, (struct round){.may_start = may_start,
+                                       .is_retry = is_retry,
+                                       .retries_all = is_retry && has_news});
         start_leaving(w);
     }
     return w->retry_at != 0 ? w->retry_at : UINT64_MAX;
@@ -495,6 +629,8 @@ void queue_forwarding_destroy(struct queue_forwarding *w)
     buf_deinit(&w->header);
     buf_deinit(&w->annotations);
     buf_deinit(&w->command);
+    buf_deinit(&w->untaken);
+    buf_deinit(&w->behind);
     free(w);
 }
 
@@ -509,7 +645,7 @@ uint64_t queue_forward_turn(struct queue_replica *r, uint64_t now)
     w->committed = r->applied;
     const uint64_t version = queue_replica_state(r)->settings.metadata_version;
     if (w->settings_version != version && w->retry_at != 0) {
-        w->retry_at = 1;  // The new policy may give the letters a route.
+        w->retry_at = RETRY_ALL_AT_ONCE;  // The new policy may give the letters a route.
     }
     w->settings_version = version;
     const uint64_t run_at = queue_forwarding_run(w, !queue_forward_is_paused(r, now), now);

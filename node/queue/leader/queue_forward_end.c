@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Dead letters when their leader ends in good order, so that only a crash loses one.
+// Dead letters when their leader ends in good order, so that only a crash loses or doubles one.
 //
 // - A transfer of the lead waits until no letter is under way.
 // - A leader that is replaced anyway still owes the letters that it has made leave the queue. Its forwarding
@@ -185,11 +185,14 @@ bool queue_forward_adopt(struct queue_replica *r)
     struct queue_forwarding *w = queue_forwarding_of(r);
     w = w ? w : queue_forwarding_create(r);
     retire(w, FORWARDING_ADOPTED);
-    w->retry_at = w->retry_at != 0 ? 1 : 0;
+    w->retry_at = w->retry_at != 0 ? RETRY_ALL_AT_ONCE : 0;
     uint32_t pos = 0;
     for (struct flight *flight; (flight = map_next(&w->flights, &pos, NULL, NULL)) != NULL;) {
         if (is_undecided(w, flight)) {
-            flight->state = FLIGHT_MAY_LEAVE;  // No further command is applied.
+            // No further command is applied. One by one, because a removal brings later letters into the
+            // window.
+            queue_fsm_remove_dead(queue_replica_machine(r), span_of(&flight->index, sizeof(flight->index)));
+            flight->leaves_at = 0;
         }
     }
     return true;

@@ -19,15 +19,20 @@ enum flight_state {
 struct flight {
     uint64_t index;  // Of its log entry. It is the key, and the token for the forwarder.
     enum flight_state state;
-    bool is_at_least_once;
+    enum queue_letter_rule rule;
+    bool leaves_first;  // It leaves the queue before it is published, so that no other leader sends it again.
+    bool awaits_target;  // At the last attempt a target was down, and the rule waits for it without a limit.
+    bool is_untaken;     // It leaves although no target has taken it.
     bool has_no_route;   // At least once: so it was at the last attempt.
     uint64_t bytes;      // Its share of queue_forwarding.bytes.
     uint64_t leaves_at;  // The index of the command that removes the letter.
     uint64_t made_at;    // Monotonic.
     uint64_t seen;       // The last round that found it in the window.
     uint64_t barrier;    // It is routed only after this barrier (struct queue_hooks).
-    struct buf copy;     // At most once: the new message, encoded as an enqueue.
+    struct buf copy;     // If it leaves first: the new message, encoded as an enqueue.
 };
+
+enum { RETRY_ALL_AT_ONCE = 1 };  // As queue_forwarding.retry_at: something has changed for every letter.
 
 enum forwarding_role {
     FORWARDING_LEADS,
@@ -58,7 +63,7 @@ struct queue_forwarding {
     struct queue_counters *counted;  // The node's counters for queues of its kind.
     struct retry backoff;
     uint64_t warn_at, warn_of_loss_at, busy_at;
-    struct buf keys, header, annotations, command;  // Scratch.
+    struct buf keys, header, annotations, command, untaken, behind;  // Scratch.
 };
 
 struct queue_forwarding *

@@ -169,15 +169,19 @@ static int choice_of(const struct policy_sources *s, const char *key)
     return policy_value(s, key, &v) ? policy_choice(policy_key_find(span_str(key))->choices, &v) : -1;
 }
 
+bool policy_strategy_is_new(enum queue_type type)
+{
+    return type == QUEUE_CLASSIC;
+}
+
 static void resolve_limits(const struct policy_sources *s, struct queue_settings *out)
 {
     const int overflow = choice_of(s, "overflow");
-    if (overflow == QUEUE_OVERFLOW_REJECT_PUBLISH || (overflow > 0 && out->is_classic)) {
+    if (overflow > 0) {
         out->overflow = (uint8_t)overflow;
     }
     if (string_of(s, "dead-letter-exchange", &out->dead_letter_exchange)) {
-        const bool is_at_least_once =
-            choice_of(s, "dead-letter-strategy") == 1 && out->overflow == QUEUE_OVERFLOW_REJECT_PUBLISH;
+        const bool is_at_least_once = choice_of(s, POLICY_STRATEGY) == 1;
         out->dead_lettering =
             is_at_least_once ? QUEUE_DEAD_LETTER_AT_LEAST_ONCE : QUEUE_DEAD_LETTER_AT_MOST_ONCE;
         out->has_dead_letter_key = string_of(s, "dead-letter-routing-key", &out->dead_letter_key);
@@ -278,6 +282,11 @@ void policy_resolve_rules(const struct policy_sources *sources, struct queue_rul
     int64_t limit;
     out->has_own_limit =
         integer_of(sources, "delivery-limit", &limit) && limit == QUEUE_DELIVERY_LIMIT_DEFAULT;
+    struct span exchange;
+    out->has_own_strategy =
+        choice_of(sources, POLICY_STRATEGY) >= 0 && string_of(sources, "dead-letter-exchange", &exchange);
+    out->has_overflow_dlx =
+        sources->type != QUEUE_CLASSIC && choice_of(sources, "overflow") == QUEUE_OVERFLOW_REJECT_PUBLISH_DLX;
     policy_rate_resolve(sources, out);
     policy_resolve_groups(sources, out);
 }

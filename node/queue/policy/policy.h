@@ -42,6 +42,10 @@ MUST_USE bool policy_check_engine_argument(enum queue_type type, bool is_durable
 // `types`, where bit i stands for the queue type i. If not, returns false and appends the reason to `why`.
 MUST_USE bool policy_check_engine_reach(unsigned types, struct span definition, struct buf *why);
 
+#define POLICY_STRATEGY "dead-letter-strategy"
+// Whether the type has that key only with FEATURE_SAFE_DEAD_LETTERS, which is the caller's to check.
+bool policy_strategy_is_new(enum queue_type type);
+
 #define POLICY_SYNC "queue-sync"
 // Like the two checks of the engine, for the key queue-sync.
 MUST_USE bool policy_check_sync_argument(bool is_durable, struct span arguments, struct buf *why);
@@ -63,7 +67,7 @@ struct policy_sources {
 // into one of the sources.
 bool policy_value(const struct policy_sources *sources, const char *key, struct table_value *out);
 // Fills all of `out` except metadata_version, is_auto_delete and rules; what nothing sets gets its default.
-// Spans in `out` point into the sources.
+// Spans in `out` point into the sources. It takes no account of the cluster's level (queue_settings_lower).
 void policy_resolve(const struct policy_sources *sources, struct queue_settings *out);
 // The same for the rules. Version 0.3 stored their arguments unchecked, so a wrong value counts as not set.
 void policy_resolve_rules(const struct policy_sources *sources, struct queue_rules *out);

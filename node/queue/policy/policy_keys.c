@@ -41,7 +41,7 @@ const struct policy_key policy_keys[] = {
      .excludes_others = true, .with_policy = RULE_FIRST},
     {"x-dead-letter-routing-key", "dead letter routing key", .types = CLASSIC | QUORUM, .kind = KEY_NAME,
      .excludes_others = true, .with_policy = RULE_FIRST},
-    {"x-dead-letter-strategy", "dead letter strategy", .types = QUORUM, .kind = KEY_CHOICE,
+    {"x-dead-letter-strategy", "dead letter strategy", .types = CLASSIC | QUORUM, .kind = KEY_CHOICE,
      .choices = strategies, .wrong_choice = "invalid_dlx_strategy", .excludes_others = true,
      .with_policy = RULE_FIRST},
     {"x-max-length", "maximum length", 0, INT64_MAX, .types = CLASSIC | QUORUM, .field = SETTING(max_length),

@@ -140,6 +140,7 @@ struct queue_session {
     bool was_open;
     bool is_flood;                // As in its latest publish.
     bool is_held_for_deletion;    // By QUEUE_ITEM_HELD or queue_sessions_hold_for_deletion.
+    bool is_patient;              // See queue_session_set_patient.
     bool has_given_up;            // `ended` was called because the queue's only node is down (queue_home.c).
     bool has_consumed;            // It has had a consumer or a get, so it may hold messages.
     bool is_traced;               // A log may hold its open, for all we shall ever hear.

@@ -46,6 +46,8 @@ def declare_each(b: Broker, queue_type: str) -> None:
         arguments = {"x-queue-type": queue_type, **table}
         if arguments == {"x-queue-type": "classic", "x-queue-version": 1}:
             continue  # Warren accepts it, as RabbitMQ 3 does.
+        if queue_type == "classic" and "x-dead-letter-strategy" in table:
+            continue  # Warren's classic queues have this argument.
         declare = {"queue": f"q{number}~", "durable": True, "arguments": arguments}
         mistake(b, ", ".join(table), ("queue.declare", declare))
 

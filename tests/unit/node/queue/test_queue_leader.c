@@ -66,7 +66,8 @@ static void *open_forwarder(void *ctx, void *owner, queue_forwarded_fn *done, vo
     return f;
 }
 
-static void forward(void *forwarder, const struct stored_message *m, uint64_t token, bool is_retried)
+static void forward(void *forwarder, const struct stored_message *m, uint64_t token,
+                    enum queue_letter_rule rule)
 {
     const struct forwarder *f = forwarder;
     ck_assert(token > last_token && span_equal(m->body, span_str("body")));
@@ -482,6 +483,7 @@ END_TEST
 START_TEST(a_dead_letter_that_was_read_is_still_sent_when_its_queue_is_deleted)
 {
     struct queue_settings settings = settings_plain();
+    settings.rules = &(struct queue_rules){.has_own_strategy = 1};
     settings.dead_lettering = QUEUE_DEAD_LETTER_AT_MOST_ONCE;
     struct client c;
     start(settings);

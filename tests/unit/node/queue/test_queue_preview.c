@@ -65,8 +65,8 @@ static struct queue_settings draw_settings(void)
     s.delivery_limit = s.is_classic ? -1 : 2;
     s.max_length = draw(2) ? 30 + (int64_t)draw(100) : -1;
     s.max_length_bytes = draw(4) == 0 ? 500 : -1;
-    s.overflow = draw(2) ? QUEUE_OVERFLOW_DROP_HEAD : QUEUE_OVERFLOW_REJECT_PUBLISH;
-    s.dead_lettering = draw(2) ? QUEUE_DEAD_LETTER_NONE : QUEUE_DEAD_LETTER_AT_MOST_ONCE;
+    s.overflow = (uint8_t)draw(QUEUE_OVERFLOW_REJECT_PUBLISH_DLX + 1);
+    s.dead_lettering = (uint8_t)draw(QUEUE_DEAD_LETTER_AT_LEAST_ONCE + 1);
     s.has_message_ttl = draw(3) == 0;
     s.message_ttl_ms = s.has_message_ttl ? 200 : 0;
     static const struct queue_rules to_back = {.requeue_position = QUEUE_REQUEUE_BACK, .counts_nacks = 1};

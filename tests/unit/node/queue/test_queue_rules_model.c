@@ -99,9 +99,15 @@ static int64_t length(void)
     int64_t count = 0;
     for (const struct item *m = items; m <= items + k.index; m++) {
         count += is_ready(m) || m->place == DELAYED ||
-                 (m->place == DEAD && settings.dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE);
+                 (m->place == DEAD && settings.dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE &&
+                  settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH);
     }
     return count;
+}
+
+static bool refuses_late(void)
+{
+    return !settings.is_classic && settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH;
 }
 
 static void after_command(void)
@@ -111,7 +117,7 @@ static void after_command(void)
     while (drops && settings.max_length >= 0 && length() > settings.max_length && head()) {
         die(head(), MESSAGE_MAXLEN);
     }
-    is_rejecting = !drops && !settings.is_classic && settings.max_length >= 0 &&
+    is_rejecting = refuses_late() && settings.max_length >= 0 &&
                    length() > (is_rejecting ? settings.max_length * 4 / 5 : settings.max_length);
 }
 
@@ -137,7 +143,7 @@ static void publish(void)
                        .size = (uint32_t)p.body.len,
                        .is_persistent = p.is_persistent || !settings.is_classic,
                        .deadline = ttl < 0 ? 0 : k.now_ms + ttl + (ttl > 0)};
-    const bool is_refused = settings.is_classic ? is_full : is_rejecting;
+    const bool is_refused = refuses_late() ? is_rejecting : is_full;
     REQUIRE((kit_effect(&k, QUEUE_EFFECT_REJECTED) != NULL) == is_refused);
     if (is_refused && settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH_DLX && settings.dead_lettering) {
         die(m, MESSAGE_MAXLEN);
@@ -286,8 +292,8 @@ static void configure(void)
     const int64_t old_ttl = settings.has_message_ttl ? settings.message_ttl_ms : INT64_MAX;
     settings.metadata_version++;
     settings.max_length = below(2) ? -1 : (int64_t)below(20);
-    settings.overflow = (uint8_t)below(is_classic ? 3 : 2);
-    settings.dead_lettering = (uint8_t)below(is_classic ? 2 : 3);
+    settings.overflow = (uint8_t)below(3);
+    settings.dead_lettering = (uint8_t)below(3);
     settings.dead_letter_exchange = span_str(below(2) ? "dlx" : "");
     settings.has_message_ttl = below(3) == 0;
     settings.message_ttl_ms = below(80);

@@ -1,0 +1,199 @@
+"""Dead-letter strategies and reject-publish-dlx on each type of queue, also across the rise to level 10.
+
+tests/unit/node/cluster/test_retry_loops.c has the long outages, on the simulated clock.
+"""
+
+import pika
+import pytest
+
+from dead_letters import (
+    counters,
+    declare,
+    declare_with_target,
+    listed,
+    publish,
+    put_policy,
+    ready,
+    route_to,
+    take_all,
+    wait_for_ready,
+)
+from waiting import wait_until
+from warren import LEVEL, PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, release_build
+
+KINDS = {"quorum": ("quorum", {}), "classic": ("classic", {}),
+         "raft": ("classic", {"x-consensus-engine": "raft"})}
+BODIES = [b"%d" % number for number in range(6)]
+
+
+@pytest.fixture
+def channel(cluster):
+    with cluster.connect("n2") as connection:
+        opened = connection.channel()
+        opened.confirm_delivery()
+        yield opened
+
+
+def wait_for_letters(cluster, name, count):
+    wait_until(lambda: listed(cluster, "n1", name).get("messages_dlx") == count, f"{count} letters in {name}")
+
+
+def declare_by(how, cluster, channel, name, kind, settings):
+    """`how` says whether the settings are arguments or a policy."""
+    arguments = {f"x-{key}": value for key, value in settings.items()} if how == "argument" else {}
+    if how == "policy":
+        put_policy(cluster, "n2", name, settings)
+    declare(channel, name, KINDS[kind][0], KINDS[kind][1] | arguments)
+
+
+def publish_each(channel, name, bodies):
+    """Returns those that were refused."""
+    refused = []
+    for body in bodies:
+        try:
+            publish(channel, name, body)
+        except pika.exceptions.NackError:
+            refused.append(body)
+    return refused
+
+
+@pytest.mark.parametrize("how", ["argument", "policy"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_at_least_once_holds_with_drop_head(cluster, channel, kind, how):
+    name = f"head-{kind}-{how}"
+    settings = {"max-length": 2, "dead-letter-strategy": "at-least-once", **route_to(f"{name}-dead")}
+    declare_by(how, cluster, channel, name, kind, settings)
+    publish(channel, name, *BODIES)
+    wait_for_letters(cluster, name, 4)
+    assert take_all(channel, name) == BODIES[4:]
+    declare(channel, f"{name}-dead")
+    wait_for_ready(channel, f"{name}-dead", 4)
+    assert sorted(take_all(channel, f"{name}-dead")) == BODIES[:4]
+
+
+@pytest.mark.parametrize("overflow, refused", [("reject-publish", BODIES[2:]), ("reject-publish-dlx", [])])
+def test_waiting_letters_fill_a_queue_only_under_reject_publish(cluster, channel, overflow, refused):
+    declare(channel, overflow, "classic", max_length=2, overflow=overflow, message_ttl=0,
+            dead_letter_exchange="absent", dead_letter_strategy="at-least-once")
+    assert publish_each(channel, overflow, BODIES) == refused
+    wait_for_letters(cluster, overflow, len(BODIES) - len(refused))
+    assert channel.queue_purge(overflow).method.message_count == len(BODIES) - len(refused)
+
+
+@pytest.mark.parametrize("strategy", [{}, {"dead-letter-strategy": "at-most-once"}], ids=["default", "once"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_letter_without_a_route_or_room_is_dropped(cluster, channel, kind, strategy):
+    name = f"dropped-{kind}-{len(strategy)}"
+    declare_by("argument", cluster, channel, name, kind,
+               {"message-ttl": 0, **route_to(f"{name}-dead"), **strategy})
+    publish(channel, name, b"no route")
+    wait_until(lambda: counters(cluster, "n1", name) == {"dead_letter_lost": 1}, "the first loss")
+    declare(channel, f"{name}-dead", "classic", max_length=1, overflow="reject-publish")
+    publish(channel, name, b"taken", b"no room")
+    wait_until(lambda: counters(cluster, "n1", name) == {"dead_letter_lost": 2}, "the second loss")
+    wait_for_letters(cluster, name, 0)
+    assert take_all(channel, f"{name}-dead") == [b"taken"]
+
+
+@pytest.mark.parametrize("how", ["argument", "policy"])
+@pytest.mark.parametrize("kind", ["quorum", "classic"])
+def test_reject_publish_dlx_refuses_and_dead_letters_what_does_not_fit(cluster, channel, kind, how):
+    name = f"full-{kind}-{how}"
+    declare(channel, f"{name}-dead")
+    declare_by(how, cluster, channel, name, kind,
+               {"max-length": 2, "overflow": "reject-publish-dlx", **route_to(f"{name}-dead")})
+    assert publish_each(channel, name, BODIES[:4]) == BODIES[2:4]
+    method, _, body = channel.basic_get(name)
+    assert body == BODIES[0]
+    assert publish_each(channel, name, BODIES[4:]) == BODIES[5:]
+    channel.basic_ack(method.delivery_tag)
+    wait_for_ready(channel, f"{name}-dead", 3)
+    _, properties, body = channel.basic_get(f"{name}-dead", auto_ack=True)
+    assert (body, properties.headers["x-first-death-reason"]) == (BODIES[2], "maxlen")
+    assert take_all(channel, f"{name}-dead") == [BODIES[3], BODIES[5]]
+    assert take_all(channel, name) == [BODIES[1], BODIES[4]]
+
+
+@pytest.mark.parametrize("target", ["absent", "full", "taking"])
+@pytest.mark.parametrize("limit", [{}, {"max_length": 10}], ids=["unbounded", "drop-head"])
+def test_what_the_default_delivery_limit_removes_is_kept_unless_a_target_takes_it(cluster, channel, limit,
+                                                                                  target):
+    name = f"poison-{target}-{len(limit)}"
+    if target != "absent":
+        declare(channel, f"{name}-dead", "classic", max_length=int(target == "taking"),
+                overflow="reject-publish")
+    declare(channel, name, dead_letter_exchange="", dead_letter_routing_key=f"{name}-dead", **limit)
+    publish(channel, name, b"poison")
+    for _ in range(21):
+        method = wait_until(lambda: channel.basic_get(name)[0], "the message")
+        channel.basic_reject(method.delivery_tag, requeue=True)
+    wait_until(lambda: listed(cluster, "n1", name).get("messages") == 0, "the letter to leave")
+    assert cluster.queue_row("n1", name, "messages_kept")["messages_kept"] == int(target != "taking")
+
+
+@pytest.mark.long
+def test_a_killed_leader_loses_no_letter_at_default_settings(cluster):
+    with cluster.connect("n2") as connection:
+        declare_with_target(connection.channel(), "killed", message_ttl=20)
+    publisher = Publisher(cluster, "n3", "killed", rate=2000)
+    publisher.start()
+    try:
+        for _ in range(3):
+            cluster.lead("killed", "n1", limit_s=60)
+            goal = len(publisher.confirmed) + 1000
+            wait_until(lambda: len(publisher.confirmed) >= goal, "more confirms")
+            for step in "kill", "start", "await":
+                cluster.do(step, "n1")
+        assert publisher.drain(60)
+    finally:
+        publisher.stop()
+    consumer = Consumer(cluster, "n3", "killed-dead")
+    consumer.start()
+    try:
+        consumer.wait_for(publisher.confirmed, timeout=60)
+    finally:
+        consumer.stop()
+    assert {number for _, number, _ in consumer.got} == set(publisher.confirmed)
+
+
+def declare_at_level_9(cluster, channel):
+    sure = {"dead-letter-strategy": "at-least-once", "message-ttl": 0, "dead-letter-exchange": "absent"}
+    declare_by("argument", cluster, channel, "sure", "quorum", sure)
+    declare_by("policy", cluster, channel, "skipped", "classic", sure)
+    declare_with_target(channel, "full", max_length=1, overflow="reject-publish-dlx")
+    return sure
+
+
+@pytest.mark.long
+def test_existing_queues_get_the_new_rules_when_the_level_rises():
+    with Cluster(2, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as cluster:
+        cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
+        with cluster.connect("n1") as connection:
+            sure = declare_at_level_9(cluster, connection.channel())
+        cluster.env["WARREN_BUILD"] = build
+        for node in "n1", "n2":
+            for step in "stop", "start", "await":
+                cluster.do(step, node)
+        with cluster.connect("n1") as connection:
+            with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="needs cluster level 10"):
+                declare(connection.channel(), "early", "classic", dead_letter_strategy="at-most-once")
+            channel = connection.channel()
+            channel.confirm_delivery()
+            publish(channel, "sure", b"lost")
+            wait_until(lambda: counters(cluster, "n1", "sure") == {"dead_letter_lost": 1}, "the loss")
+            assert publish_each(channel, "full", BODIES[:2]) == []
+            publish(channel, "skipped", b"waits")
+
+            cluster.ctl("n1", "clear_global_parameter", "warren_hold_level")
+            for node in "n1", "n2":
+                wait_until(lambda: cluster.json(node, "cluster_status")["cluster_level"] == LEVEL, "the level")
+            publish(channel, "sure", b"stays")
+            wait_for_letters(cluster, "sure", 1)
+            assert publish_each(channel, "full", BODIES[2:3]) == BODIES[2:3]
+            wait_for_ready(channel, "full-dead", 2)
+            assert take_all(channel, "full-dead") == [BODIES[0], BODIES[2]]
+
+            # The upgrade alone must not bring this policy's TTL to a classic queue.
+            assert (ready(channel, "skipped"), listed(cluster, "n1", "skipped").get("policy")) == (1, None)
+            put_policy(cluster, "n1", "skipped", sure)
+            wait_for_letters(cluster, "skipped", 1)
