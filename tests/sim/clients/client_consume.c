@@ -205,7 +205,7 @@ struct message *client_delivered(struct client *c, const struct delivery *d)
 static bool removes(const struct client *c, const struct held *h)
 {
     return h->message && !client_reads_stream(c) &&
-           (h->outcome == OUTCOME_ACCEPT || h->outcome == OUTCOME_DISCARD);
+           (h->outcome == OUTCOME_ACCEPT || (h->outcome == OUTCOME_DISCARD && !c->style.sink->is_loop));
 }
 
 static void remove_held(struct client *c, uint32_t index)
@@ -216,6 +216,9 @@ static void remove_held(struct client *c, uint32_t index)
 
 static enum outcome choose_outcome(const struct client *c)
 {
+    if (c->run->phase == RUN_LOADED && c->style.sink->is_loop && run_chance(c->run, 2)) {
+        return OUTCOME_DISCARD;
+    }
     if (c->run->phase != RUN_LOADED || c->style.outcomes == 0 || !run_chance(c->run, 5)) {
         return OUTCOME_ACCEPT;
     }
@@ -242,6 +245,9 @@ static bool settle_next(struct client *c)
     h->outcome = choose_outcome(c);
     client_log(c, "%s message %u", VERBS[h->outcome], h->message ? h->message->id : 0);
     c->style.protocol->settle(c, h);
+    if (h->outcome == OUTCOME_DISCARD && c->style.sink->is_loop) {
+        run_aim_fault(c->run, world_any_node(c->run->world), 10, 30 * SIM_MS);
+    }
     if (client_is_transacted(c)) {
         h->state = HELD_UNCOMMITTED;
         client_commit_soon(c);

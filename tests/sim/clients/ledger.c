@@ -123,7 +123,8 @@ static uint32_t copies_max(const struct ledger *l, const struct message *m, cons
 static void count_unflagged(struct ledger *l, struct message *m, const struct sink *sink)
 {
     struct copy *copy = &m->copies[sink->index];
-    if (++copy->unflagged > (uint64_t)copies_max(l, m, sink) * (sink->has_two_sides ? 2 : 1)) {
+    const uint64_t most = (uint64_t)copies_max(l, m, sink) * (sink->has_two_sides ? 2 : 1) + copy->retries;
+    if (++copy->unflagged > most) {
         sim_violation(l->run->sim, "%s delivers message %u as a new one %u times; it was sent %u times",
                       sink->name, m->id, copy->unflagged, m->sends);
     }
@@ -317,6 +318,7 @@ void ledger_settle(struct message *m, const struct sink *sink, enum outcome outc
 {
     struct copy *copy = &m->copies[sink->index];
     copy->is_accepted |= outcome == OUTCOME_ACCEPT;
-    copy->is_discarded |= outcome == OUTCOME_DISCARD;
+    copy->is_discarded |= outcome == OUTCOME_DISCARD && !sink->is_loop;
+    copy->retries += outcome == OUTCOME_DISCARD && sink->is_loop;
     copy->failures += outcome == OUTCOME_FAIL;
 }

@@ -36,6 +36,8 @@ struct copy {
     uint32_t deliveries;
     uint32_t unflagged;  // The deliveries that claimed to be the first. In a stream, its offsets.
     uint32_t failures;
+    uint32_t retries;                // In a loop: how often a consumer has discarded it.
+    bool is_kept;                    // An operator has seen it among the kept messages.
     bool is_accepted, is_discarded;  // A consumer has said so, though the broker may not have heard it.
     uint64_t subscription;           // That of the latest delivery.
     uint64_t sent_after_ns;          // The broker has sent some delivery after this time.
@@ -121,6 +123,12 @@ struct ledger {
     uint64_t readings_count;
     struct removal removals[REMOVALS_MAX];
     uint32_t removals_count;
+    uint64_t previous_level_until_ns;  // A node may have been at the previous release's level until then.
+    bool has_newest_level;
+    struct {
+        uint32_t sinks_listed;
+        uint64_t after;  // Where the next page begins, or 0.
+    } kept;
 };
 
 static inline bool message_is_poison(const struct message *m, const struct sink *sink)
@@ -162,7 +170,17 @@ bool ledger_is_removing(const struct ledger *l);
 bool ledger_charge_removal(const struct ledger *l, const struct message *m, const struct sink *sink,
                            struct removal_charges *charges);
 
+// ---- ledger_kept.c ----
+
+// Asks for the kept messages. Call it until it returns true.
+bool ledger_list_kept(struct ledger *l, struct buf *why);
+// Whether the default delivery limit may have removed it. Once the kept messages are listed, it must be one.
+bool ledger_may_be_kept(const struct ledger *l, const struct message *m, const struct sink *sink);
+
 // ---- ledger_loss.c ----
+
+// An operator gives the sink a length limit with drop-head, and so asks for at-most-once dead letters.
+void ledger_note_bound(struct sink *sink);
 
 bool ledger_may_be_lost(const struct ledger *l, const struct message *m, const struct sink *sink);
 // The sink may lose what has been sent so far, and what is sent until the cluster has been free of faults for

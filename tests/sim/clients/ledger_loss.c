@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Which messages a sink still owes its consumers. A confirmed message is owed until a consumer settles it,
-// unless the manual names a reason for which it may be lost.
+// unless it is kept, or the run has asked for something that may have removed it.
 #include "tests/sim/clients/run.h"
 
 // ---- excuses ----
@@ -44,6 +44,27 @@ bool ledger_has_excuses(const struct ledger *l)
     return ledger_is_removing(l);
 }
 
+void ledger_note_bound(struct sink *sink)
+{
+    struct sink *target = sink->is_loop ? sink : sink->dead_letters;
+    if (target && target->letters == LETTERS_BY_DEFAULT) {
+        target->letters = LETTERS_AT_MOST_ONCE;
+    }
+}
+
+// Whether a failure may lose the message on its way to the sink, or in it.
+static bool is_unprotected(const struct ledger *l, const struct message *m, const struct sink *sink)
+{
+    const bool is_at_most_once =
+        sink->letters == LETTERS_AT_MOST_ONCE ||
+        (sink->letters == LETTERS_BY_DEFAULT && m->sent_ns <= l->previous_level_until_ns);
+    // The ledger does not know the queues on the way of a link, and one may be a classic one.
+    const bool passes_link = sink->is_forwarded && sink->letters == LETTERS_NONE;
+    const bool is_transient =
+        !m->is_persistent && (sink->kind == SINK_CLASSIC || sink->passes_solo_queue || passes_link);
+    return sink->is_fragile || m->is_fragile || is_at_most_once || is_transient;
+}
+
 // For any other reason than a purge or a deletion.
 static bool is_excused(const struct ledger *l, const struct message *m, const struct sink *sink)
 {
@@ -51,22 +72,17 @@ static bool is_excused(const struct ledger *l, const struct message *m, const st
     if (state->open_excuses > 0 || m->sent_ns <= state->excused_until_ns) {
         return true;
     }
-    if (message_is_poison(m, sink) && m->copies[sink->index].deliveries > 0) {
+    if (ledger_may_be_kept(l, m, sink)) {
         return true;
     }
     const uint32_t failures = state->failures + m->copies[sink->index].failures;
-    if (sink->poison_ids != 0 && poison_may_blame(l->run, m, sink)) {
-        return true;
-    }
     if (sink->delivery_limit >= 0 && failures > (uint32_t)sink->delivery_limit && !m->is_probe) {
         return true;
     }
     if (sink->kind == SINK_SESSION && !m->is_persistent && !m->is_probe) {
         return true;  // It is delivered at QoS 0.
     }
-    // A queue on the way to a sink may be a classic one.
-    const bool is_transient = !m->is_persistent && (sink->kind == SINK_CLASSIC || sink->is_forwarded);
-    return (sink->is_fragile || m->is_fragile || is_transient) && run_has_failed_since(l->run, m->sent_ns);
+    return is_unprotected(l, m, sink) && run_has_failed_since(l->run, m->sent_ns);
 }
 
 bool ledger_may_be_lost(const struct ledger *l, const struct message *m, const struct sink *sink)
@@ -139,6 +155,10 @@ void ledger_tick(struct ledger *l)
     const struct topology *t = &l->run->topology;
     const uint64_t now = run_now(l->run);
     ledger_extend_removals(l);
+    l->has_newest_level = l->has_newest_level || world_has_newest_level(l->run->world);
+    if (!l->has_newest_level) {
+        l->previous_level_until_ns = now + RUN_TICK_NS + RUN_SPREAD_NS;
+    }
     for (uint32_t i = 0; i < t->sinks_count; i++) {
         struct ledger_sink *state = &l->sinks[i];
         const bool has_excuse = state->excused_until_ns > 0 && state->excused_until_ns + RUN_TICK_NS >= now;

@@ -175,6 +175,10 @@ static void change_policy(struct run *run)
     const uint32_t count = sizeof(DEFINITIONS) / sizeof(DEFINITIONS[0]);
     const uint32_t choice = run_pick(run, count + 2);
     if (choice < count) {
+        for (uint32_t i = 0; i < run->topology.sinks_count && strstr(DEFINITIONS[choice], "max-length");
+             i++) {
+            ledger_note_bound(&run->topology.sinks[i]);
+        }
         command(run,
                 world_request("set_policy", "--apply-to=queues", "changing", "^(quorum|classic|raft|mqtt)",
                               DEFINITIONS[choice], NULL),
@@ -197,7 +201,7 @@ static void on_updated(void *ctx, const json_t *answer)
 
 // No limit is ever reached, and an argument that the workload has chosen stays. Imports go on declaring the
 // queue with its first arguments.
-static void update_queue(struct run *run, const struct sink *sink)
+static void update_queue(struct run *run, struct sink *sink)
 {
     static const struct {
         const char *name, *value;
@@ -215,6 +219,9 @@ static void update_queue(struct run *run, const struct sink *sink)
         snprintf(option, sizeof(option), "--unset=%s", ARGUMENTS[choice].name);
     } else {
         snprintf(option, sizeof(option), "--set=%s=%s", ARGUMENTS[choice].name, ARGUMENTS[choice].value);
+        if (strstr(option, "max-length")) {
+            ledger_note_bound(sink);
+        }
     }
     json_t *request = queue_request("update_queue", sink, option);
     json_object_set_new(json_object_get(request, "options"), "accept-loss", json_string("true"));

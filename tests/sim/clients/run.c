@@ -264,7 +264,7 @@ static void advance_ending(struct run *run, struct buf *why)
         run->listings_left = run->topology.has_far_vhost ? 2 : 1;
         move(run, RUN_DRAINING);
     } else if (run->phase == RUN_DRAINING && are_queues_empty(run, why) &&
-               all_clients(run, client_is_at_rest, why)) {
+               ledger_list_kept(&run->ledger, why) && all_clients(run, client_is_at_rest, why)) {
         move(run, RUN_CLOSING);
         remove_links(run);
     }

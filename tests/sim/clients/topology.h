@@ -30,6 +30,14 @@ enum sink_kind {
     SINK_TEMPORARY,  // A subscription to a topic that ends with its connection.
 };
 
+// The strategy by which a sink gets dead letters.
+enum letters {
+    LETTERS_NONE,
+    LETTERS_BY_DEFAULT,
+    LETTERS_AT_LEAST_ONCE,
+    LETTERS_AT_MOST_ONCE,  // It is named, or the source may have had a length limit with drop-head.
+};
+
 struct sink {
     uint32_t index;
     enum sink_kind kind;
@@ -38,6 +46,10 @@ struct sink {
     char key[TOPOLOGY_NAME_BYTES];  // The binding key of the last two kinds.
     json_t *arguments;              // Of a queue, borrowed from the definitions.
     struct sink *dead_letters;      // Gets what consumers discard. May be NULL.
+    enum letters letters;           // How dead letters come here.
+    bool is_loop;                   // What consumers discard comes back to this sink.
+    bool passes_solo_queue;         // Those dead letters pass a classic queue that is not replicated.
+    bool has_unrouted_letters;      // Its dead-letter exchange leads nowhere.
     int32_t delivery_limit;         // Negative: none.
     uint64_t poison_ids;            // Bit i is set if message i kills each consumer that gets it.
     bool hides_poison;           // Its consumers may die of a poison message while they hold an earlier one.

@@ -34,7 +34,7 @@ void workload_may_lose_data(struct run *run, uint64_t one_in)
 
 void workload_may_hold_level(struct run *run)
 {
-    if (run_chance(run, 5)) {
+    if (!run->needs_newest_level && run_chance(run, 5)) {
         world_hold_level(run->world, CLUSTER_LEVEL_OWN - 1);
     }
 }
@@ -99,6 +99,7 @@ WORKLOAD(queues);
 WORKLOAD(backlog);
 WORKLOAD(groups);
 WORKLOAD(poison);
+WORKLOAD(retries);
 WORKLOAD(links);
 WORKLOAD(devices);
 WORKLOAD(outage);
@@ -156,6 +157,10 @@ const struct world_workload *world_workload_of(uint64_t seed)
         &workload_standby,
         &workload_pipelines,
         &workload_pipelines,
+        &retries,
+        &retries,
+        &retries,
+        &poison,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

@@ -4,6 +4,7 @@
 // after a bounded number of deliveries. A sound one may leave only if it has failed as often as RabbitMQ
 // allows, and never from a lone consumer that acknowledges promptly. A single active one keeps its order.
 // Some consumers do not die, but reject all that they hold and stop, as pika does.
+// Whatever leaves must be kept (ledger_kept.c), also if the queue has a dead-letter exchange without a route.
 #include "node/queue/fifo/queue_fsm_blame.h"
 #include "tests/sim/clients/workload.h"
 
@@ -22,7 +23,10 @@ static bool is_hidden(const struct run *run, const struct sink *sink)
 bool poison_may_blame(const struct run *run, const struct message *m, const struct sink *sink)
 {
     const struct copy *copy = &m->copies[sink->index];
-    return is_hidden(run, sink) && !m->is_probe && copy->deliveries >= QUEUE_BLAMES_MAX &&
+    // With a dead-letter exchange, the limit removes each message that has failed too often.
+    const bool may_be_blamed =
+        sink->has_unrouted_letters || (is_hidden(run, sink) && copy->deliveries >= QUEUE_BLAMES_MAX);
+    return may_be_blamed && !m->is_probe &&
            run->ledger.sinks[sink->index].failures + copy->failures > QUEUE_DELIVERY_LIMIT_DEFAULT;
 }
 
@@ -119,6 +123,9 @@ void workload_poison(struct run *run)
     } else if (consumers == 1 && run_chance(run, 2)) {
         workload_forbid_faults(run);
         json_object_set_new(sink->arguments, "x-single-active-consumer", json_true());
+    } else if (run_chance(run, 3)) {
+        sink->has_unrouted_letters = true;
+        json_object_set_new(sink->arguments, "x-dead-letter-exchange", json_string("absent"));
     } else {
         workload_may_hold_level(run);
     }

@@ -25,15 +25,20 @@ static void add_delivery_limit(struct run *run, struct sink *sink)
 void workload_add_dead_letters(struct run *run, struct sink *sink)
 {
     struct sink *letters = topology_sink(&run->topology, sink->vhost, choose_queue_kind(run));
-    const bool is_at_least_once = sink->kind == SINK_QUORUM && run_chance(run, 2);
     sink->dead_letters = letters;
     letters->is_forwarded = letters->is_unordered = true;
-    letters->is_fragile = !is_at_least_once;
+    letters->letters = run_chance(run, 2)   ? LETTERS_BY_DEFAULT
+                       : run_chance(run, 2) ? LETTERS_AT_LEAST_ONCE
+                                            : LETTERS_AT_MOST_ONCE;
     json_object_set_new(sink->arguments, "x-dead-letter-exchange", json_string(""));
     json_object_set_new(sink->arguments, "x-dead-letter-routing-key", json_string(letters->name));
-    if (is_at_least_once) {
-        json_object_set_new(sink->arguments, "x-dead-letter-strategy", json_string("at-least-once"));
-        json_object_set_new(sink->arguments, "x-overflow", json_string("reject-publish"));
+    if (letters->letters != LETTERS_BY_DEFAULT) {
+        const char *strategy = letters->letters == LETTERS_AT_LEAST_ONCE ? "at-least-once" : "at-most-once";
+        const bool rejects = run_chance(run, 2);
+        json_object_set_new(sink->arguments, "x-dead-letter-strategy", json_string(strategy));
+        json_object_set_new(sink->arguments, "x-overflow",
+                            json_string(rejects ? "reject-publish" : "drop-head"));
+        run->needs_newest_level |= sink->kind != SINK_QUORUM || !rejects;
     }
     add_client(run, choose_consumer(run, letters, NULL));
 }
