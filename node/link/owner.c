@@ -5,7 +5,6 @@
 // take turns in an order that depends on the link, which spreads the links and passes over nodes that cannot
 // run one. After that only the owner changes the record, except that revoke.c releases the links of a node
 // that is down, and that a restart raises the epoch.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
@@ -202,15 +201,11 @@ static void claim(const struct review *r)
 static bool may_create_record(const struct review *r)
 {
     const struct links *s = r->links;
-    char why[128];
-    if (!feature_is_enabled(FEATURE_LINKS, metastore_level(s->config.metastore, s->config.worker))) {
-        snprintf(why, sizeof(why), "%s until every node runs this version of Warren",
-                 feature_refusal(FEATURE_LINKS));
-    } else if (broker_link_count(s->broker) >= LINKS_MAX && !r->entry->kind->each_of_vhost) {
-        snprintf(why, sizeof(why), "the cluster already has its limit of %d links", LINKS_MAX);
-    } else {
+    if (broker_link_count(s->broker) < LINKS_MAX || r->entry->kind->each_of_vhost) {
         return true;
     }
+    char why[128];
+    snprintf(why, sizeof(why), "the cluster already has its limit of %d links", LINKS_MAX);
     link_entry_set_error(r->entry, why);
     link_entry_due_at(r->entry, links_after(s, 0) + retry_longest_ns(RETRY_FAILED));
     return false;

@@ -180,7 +180,6 @@ static bool take_tls_parameter(const struct parameter *p, bool *is_known)
     }
     // It allows wildcards in a certificate, which Warren always does.
     if (is_named(p, "customize_hostname_check")) {
-        uri->has_hostname_check = true;
         return has_value(p, "https") || expect(p, "https");
     }
     // A server always presents a certificate, so both values mean the same for a client.
@@ -363,29 +362,6 @@ void link_uri_deinit(struct link_uri *uri)
         forget(texts[i]);
     }
     *uri = (struct link_uri){0};
-}
-
-bool link_uris_name_versions(const struct span *texts, uint32_t count)
-{
-    bool is_named_by_one = false;
-    struct buf why = {0};
-    for (uint32_t i = 0; i < count; i++) {
-        struct link_uri uri;
-        is_named_by_one |= link_uri_parse(texts[i], &uri, &why) && uri.tls_versions != 0;
-        link_uri_deinit(&uri);
-    }
-    buf_deinit(&why);
-    return is_named_by_one;
-}
-
-bool link_uri_has_hostname_check(struct span text)
-{
-    struct link_uri uri;
-    struct buf why = {0};
-    const bool has_it = link_uri_parse(text, &uri, &why) && uri.has_hostname_check;
-    link_uri_deinit(&uri);
-    buf_deinit(&why);
-    return has_it;
 }
 
 void link_uri_put_shown(struct buf *to, struct span text)

@@ -34,7 +34,7 @@ struct link_uri {
     char *server_name;  // Sent as SNI and checked against the certificate, in place of `host`.
     bool is_verified, sends_server_name;
     uint8_t tls_versions;  // Bits. 0: the URI names none, so both may be used.
-    bool has_depth, has_hostname_check;
+    bool has_depth;
     uint32_t depth;  // The most intermediate certificates.
 
     char *hostname;           // AMQP 1.0: for the open frame.
@@ -44,10 +44,6 @@ struct link_uri {
 // Returns false, and appends the reason to `why`, if the URI is not valid. There is nothing to free then.
 MUST_USE bool link_uri_parse(struct span text, struct link_uri *out, struct buf *why);
 void link_uri_deinit(struct link_uri *uri);
-// Whether one of these has the query parameter `versions`, which version 0.3.0 refuses.
-bool link_uris_name_versions(const struct span *texts, uint32_t count);
-// Whether it has `customize_hostname_check`, which version 0.4.0 refuses.
-bool link_uri_has_hostname_check(struct span text);
 // Appends the URI of a vhost of this cluster.
 void link_uri_put_local(struct buf *to, struct span vhost);
 // Appends what may be shown of any text, valid or not.

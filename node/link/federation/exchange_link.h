@@ -83,8 +83,6 @@ struct exchange_link {
     struct buf intermediate;               // The buffer's name, a space and `suffix`.
     char suffix[EXCHANGE_SUFFIX_BYTES];    // Of the intermediate exchange that gets the bindings.
     char replaced[EXCHANGE_SUFFIX_BYTES];  // Of the one that had them before. May be empty.
-    bool has_letters;                      // The suffixes are A and B, because a node may run 0.3.0.
-    bool has_both_letters;                 // Both exist upstream, so A is completed first.
     bool is_plain;       // The upstream lacks the type x-federation-upstream, so the link filters.
     uint32_t deletions;  // Those that have no answer yet.
 

@@ -10,10 +10,7 @@
 // declared, so that a successor finds it. It is saved again when the exchange is complete, before the old one
 // is deleted. Only the owner can save, so nobody deletes an exchange that a later owner relies on.
 //
-// RabbitMQ and Warren 0.3.0 use the suffixes A and B in turn. So does this file until the cluster has left
-// that version, because such a node may take the link over. If both exist then, an earlier switch was cut
-// short and either may be the complete one. The link completes A, deletes B, and switches as usual.
-#include "node/base/feature.h"
+// RabbitMQ and Warren 0.3.0 use the suffixes A and B in turn, so a link also deletes those two exchanges.
 #include "node/base/minmax.h"
 #include "node/base/reply_code.h"
 #include "node/base/utf8.h"
@@ -153,23 +150,9 @@ static void save_complete(struct exchange_link *x)
 
 // ---- building ----
 
-static bool is_letter(const struct exchange_link *x, char letter)
-{
-    return x->suffix[0] == letter;
-}
-
 static void on_caught_up(struct forwarder *f)
 {
-    struct exchange_link *x = exchange_link_of(f);
-    if (!x->has_letters) {
-        save_complete(x);
-        return;
-    }
-    if (x->has_both_letters) {
-        bindings_deinit(&x->bindings);  // This exchange is about to be replaced in turn.
-    }
-    exchange_link_move(x, EXCHANGE_DELETING);
-    delete_exchange(x, is_letter(x, 'A') ? "B" : "A");
+    save_complete(exchange_link_of(f));
 }
 
 void intermediate_on_bound(void *ctx, struct link_end *end, const struct link_answer *answer)
@@ -235,52 +218,9 @@ void intermediate_note_failure(struct forwarder *f, const struct link_error *why
     }
 }
 
-static void look_up_letter(struct exchange_link *x, const char *letter, link_answer_fn *done)
-{
-    set_suffix(x, letter);
-    exchange_link_look_up(x, buf_span(&x->intermediate), done);
-}
-
-static bool is_answered(struct exchange_link *x, const struct link_answer *answer)
-{
-    return answer->code == REPLY_NOT_FOUND ||
-           forwarder_succeeded(&x->forwarder, answer, "look up the intermediate exchange");
-}
-
-static void on_second_letter(void *ctx, struct link_end *end, const struct link_answer *answer)
-{
-    (void)end;
-    struct exchange_link *x = ctx;
-    if (!is_answered(x, answer)) {
-        return;
-    }
-    x->has_both_letters = answer->code == 0;
-    if (x->has_both_letters) {
-        set_suffix(x, "A");
-        bind_buffer(x);
-    } else {
-        declare(x, x->is_plain, on_declared);
-    }
-}
-
-static void on_first_letter(void *ctx, struct link_end *end, const struct link_answer *answer)
-{
-    (void)end;
-    struct exchange_link *x = ctx;
-    if (answer->code == 0) {
-        look_up_letter(x, "B", on_second_letter);
-    } else if (is_answered(x, answer)) {
-        declare(x, x->is_plain, on_declared);
-    }
-}
-
 void intermediate_build(struct exchange_link *x)
 {
-    if (x->has_letters) {
-        look_up_letter(x, "A", on_first_letter);
-    } else {
-        declare(x, x->is_plain, on_declared);
-    }
+    declare(x, x->is_plain, on_declared);
 }
 
 // ---- retiring ----
@@ -299,14 +239,12 @@ static void on_guard_declared(void *ctx, struct link_end *end, const struct link
 // consumes.
 static void release_buffer(struct exchange_link *x)
 {
-    const struct span guard = x->has_letters ? span_str("") : buf_span(&x->intermediate);
     if (x->fate == BUFFER_IS_DELETED) {
-        request_deletion(x, (struct link_request){
-                                .action = LINK_QUEUE_DELETE, .name = buf_span(&x->buffer), .guard = guard});
+        request_deletion(x, (struct link_request){.action = LINK_QUEUE_DELETE,
+                                                  .name = buf_span(&x->buffer),
+                                                  .guard = buf_span(&x->intermediate)});
     }
-    if (!x->has_letters) {
-        delete_exchange(x, x->suffix);
-    }
+    delete_exchange(x, x->suffix);
 }
 
 static link_answer_fn on_handed_over;
@@ -392,12 +330,8 @@ static void proceed_after_clearing(struct exchange_link *x)
 {
     if (x->is_retiring && x->fate == BUFFER_COLLECTS) {
         hand_over(x);
-    } else if (!x->has_letters) {
-        outlet_choose(x, save_new_suffix);
-    } else if (x->is_retiring) {
-        delete_replaced(x);
     } else {
-        buffer_declare(x);
+        outlet_choose(x, save_new_suffix);
     }
 }
 
@@ -408,10 +342,6 @@ static void proceed_after_deleting(struct exchange_link *x)
     } else if (x->is_retiring) {
         exchange_link_move(x, EXCHANGE_RETIRED);
         link_finished(x->forwarder.link);
-    } else if (x->has_both_letters) {
-        x->has_both_letters = false;
-        set_suffix(x, "B");
-        declare(x, x->is_plain, on_declared);
     } else {
         exchange_link_move(x, EXCHANGE_CONSUMING);
         forwarder_consume(&x->forwarder, buf_span(&x->buffer), span_str(""));
@@ -432,8 +362,6 @@ void intermediate_on_saved(struct link *l)
 
 void intermediate_begin(struct exchange_link *x)
 {
-    x->has_letters = !feature_is_enabled(FEATURE_FEDERATION_OWNER_NAMES,
-                                         session_service_level(x->forwarder.link->context->sessions));
     exchange_link_move(x, EXCHANGE_CLEARING);
     for (size_t i = 0; i < json_array_size(saved_others(x)); i++) {
         delete_exchange(x, json_string_value(json_array_get(saved_others(x), i)));

@@ -5,7 +5,6 @@
 // predecessor. But it can work out the names of two outlets. It takes one that does not exist, and deletes
 // the other once it has all its own bindings. The former intermediate exchange then goes too, since it is
 // auto-delete. The choice is saved before it is used, so all owners of a link have the same outlet.
-#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/link/federation/exchange_link.h"
 #include "node/session/session.h"
@@ -75,8 +74,7 @@ static void on_looked_up(void *ctx, struct link_end *end, const struct link_answ
 void outlet_choose(struct exchange_link *x, void (*done)(struct exchange_link *x, json_t *state))
 {
     struct link *l = x->forwarder.link;
-    if (x->is_retiring || saved_number(x, KEY_OUTLET) != 0 ||
-        !feature_is_enabled(FEATURE_FEDERATION_OUTLETS, session_service_level(l->context->sessions))) {
+    if (x->is_retiring || saved_number(x, KEY_OUTLET) != 0) {
         done(x, json_deep_copy(link_state(l)));
         return;
     }

@@ -5,7 +5,6 @@
 // The downstream queue may be led by any node, so the link asks for its state: after every answer while
 // messages arrive, and less and less often while nothing changes.
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
 #include "node/broker/link_records.h"
@@ -198,8 +197,7 @@ static void on_declared(void *ctx, struct link_end *end, const struct link_answe
 static void note_declaration(struct forwarder *f, const struct broker_queue *downstream)
 {
     struct link *l = f->link;
-    if (downstream->is_exclusive && span_equal(f->upstream.source, l->id.name) &&
-        feature_is_enabled(FEATURE_FEDERATION_OWN_QUEUES, session_service_level(l->context->sessions))) {
+    if (downstream->is_exclusive && span_equal(f->upstream.source, l->id.name)) {
         link_save(l, json_pack("{s:s}", KEY_DECLARED_AT, link_end_peer(f->from)->uri));
     }
 }

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Checks the values of the parameters federation-upstream and federation-upstream-set.
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/config/config.h"
 #include "node/link/end.h"
@@ -152,19 +151,6 @@ static bool check_uris(const struct link_context *c, const json_t *uris, struct 
         buf_printf(why, "'uri': ");
         const struct span text = text_of(uri);
         if (!link_end_check_uri(c->broker, LINK_AMQP09, text, user, why)) {
-            return false;
-        }
-        if (c->sessions &&
-            !feature_is_enabled(FEATURE_LINK_HOSTNAME_CHECK, session_service_level(c->sessions)) &&
-            link_uri_has_hostname_check(text)) {
-            buf_printf(
-                why,
-                "'customize_hostname_check' cannot be used until every node runs this version of Warren");
-            return false;
-        }
-        if (c->sessions && !feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(c->sessions)) &&
-            link_uris_name_versions(&text, 1)) {
-            buf_printf(why, "'versions' cannot be used until every node runs this version of Warren");
             return false;
         }
         why->len = before;

@@ -9,7 +9,6 @@
 // Equal messages prove nothing, so the position is kept only with one of two proofs. Warren tells the id of a
 // stream. Any other broker must have stored a certain message in the same second as before (survey.c).
 #include "node/base/crc32c.h"
-#include "node/base/feature.h"
 #include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
 #include "node/link/shovel/shovel.h"
@@ -107,11 +106,6 @@ void shovel_identity_reject(struct shovel *s, const char *why)
 
 static const int64_t TIME_MASK = INT64_MAX >> 12;  // A saved time does not overflow in milliseconds.
 
-bool shovel_identity_saves_proofs(const struct shovel *s)
-{
-    return feature_is_enabled(FEATURE_SHOVEL_LABELS, session_service_level(s->link->context->sessions));
-}
-
 static struct shovel_sample restore_sample(const json_t *pair)
 {
     return (struct shovel_sample){pair != NULL, (uint64_t)json_integer_value(json_array_get(pair, 0)),
@@ -137,16 +131,13 @@ void shovel_identity_restore(struct shovel *s, const json_t *state)
     s->identity.is_in_doubt = stored != NULL;
 }
 
-static json_t *json_sample(const struct shovel *s, struct shovel_sample sample)
+static json_t *json_sample(struct shovel_sample sample)
 {
     if (!sample.is_known) {
         return NULL;
     }
-    json_t *numbers = json_pack("[I, I]", (json_int_t)sample.offset, (json_int_t)sample.checksum);
-    if (shovel_identity_saves_proofs(s)) {
-        json_array_append_new(numbers, json_integer(sample.labels));
-    }
-    return numbers;
+    return json_pack("[I, I, I]", (json_int_t)sample.offset, (json_int_t)sample.checksum,
+                     (json_int_t)sample.labels);
 }
 
 static void add_proofs(const struct shovel_identity *i, json_t *source)
@@ -166,10 +157,10 @@ void shovel_identity_save(const struct shovel *s, json_t *state)
     const struct shovel_identity *i = &s->identity;
     json_t *source = json_pack("{s:I}", "id", (json_int_t)(i->is_replaced ? 0 : i->queue_id));
     if (!i->is_replaced) {
-        json_object_update_new(source, json_pack("{s:o*, s:o*}", "oldest", json_sample(s, i->oldest), "last",
-                                                 json_sample(s, i->last)));
+        json_object_update_new(source, json_pack("{s:o*, s:o*}", "oldest", json_sample(i->oldest), "last",
+                                                 json_sample(i->last)));
     }
-    if (!i->is_replaced && i->queue_id == 0 && shovel_identity_saves_proofs(s)) {
+    if (!i->is_replaced && i->queue_id == 0) {
         add_proofs(i, source);
     }
     json_object_set_new(state, "source", source);

@@ -4,7 +4,6 @@
 // A dynamic shovel is a parameter of its vhost. A static one comes from the configuration file and has no
 // vhost.
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/broker/policies/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/config/key.h"
@@ -42,41 +41,6 @@ static bool check_value(struct broker *b, const struct node_config *settings, co
     return is_valid;
 }
 
-// Returns what a node of version 0.3.0 would refuse when it took the shovel over, or NULL. The value is
-// valid.
-static const char *novelty_of(const struct node_config *settings, const json_t *value)
-{
-    struct shovel_definition d;
-    struct buf why = {0};
-    const char *novelty = NULL, *section;
-    struct span key;
-    if (json_object_get(value, "dest-unroutable")) {
-        return "'dest-unroutable'";
-    }
-    if (shovel_definition_read(value, settings, &d, &why)) {
-        if (link_sections_find_unused(buf_span(&d.sections), &section, &key)) {
-            novelty = "a property or an annotation that AMQP 1.0 does not allow";
-        } else if (link_uris_name_versions(d.source.uris, d.source.uris_count) ||
-                   link_uris_name_versions(d.destination.uris, d.destination.uris_count)) {
-            novelty = "the query parameter 'versions'";
-        }
-    }
-    shovel_definition_deinit(&d);
-    buf_deinit(&why);
-    return novelty;
-}
-
-// `uris` is a text or an array of texts.
-static bool has_hostname_check(const json_t *uris)
-{
-    for (size_t i = 0; i < json_array_size(uris); i++) {
-        if (has_hostname_check(json_array_get(uris, i))) {
-            return true;
-        }
-    }
-    return json_is_string(uris) && link_uri_has_hostname_check(span_str(json_string_value(uris)));
-}
-
 static bool check(const struct link_context *c, const char *vhost, const json_t *value,
                   struct broker_caller user, struct buf *why)
 {
@@ -85,24 +49,7 @@ static bool check(const struct link_context *c, const char *vhost, const json_t 
         buf_printf(why, "only a static shovel can have 'src-declarations' or 'dest-declarations'");
         return false;
     }
-    if (!check_value(c->broker, c->settings, value, user, why)) {
-        return false;
-    }
-    if (!c->sessions) {
-        return true;
-    }
-    const char *novelty = feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(c->sessions))
-                              ? NULL
-                              : novelty_of(c->settings, value);
-    if (!feature_is_enabled(FEATURE_LINK_HOSTNAME_CHECK, session_service_level(c->sessions)) &&
-        (has_hostname_check(json_object_get(value, "src-uri")) ||
-         has_hostname_check(json_object_get(value, "dest-uri")))) {
-        novelty = "the query parameter 'customize_hostname_check'";
-    }
-    if (novelty) {
-        buf_printf(why, "%s cannot be used until every node runs this version of Warren", novelty);
-    }
-    return !novelty;
+    return check_value(c->broker, c->settings, value, user, why);
 }
 
 static int64_t limit(const struct node_config *settings)

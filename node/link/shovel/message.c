@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a shovel changes in a message: its route, its properties, the forward headers and its id (run.h).
 #include "node/base/cluster_time.h"
-#include "node/base/feature.h"
 #include "node/broker/policies/parameters.h"
 #include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
@@ -191,10 +190,6 @@ bool shovel_needs_route(const struct shovel *s, const struct link_message *publi
     const struct shovel_definition *d = &s->definition;
     if (d->unroutable != UNROUTABLE_BY_DESTINATION) {
         return d->unroutable == UNROUTABLE_KEEP;
-    }
-    // Below this level no definition can ask to keep such messages, so they are kept as in version 0.3.0.
-    if (!feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(s->link->context->sessions))) {
-        return true;
     }
     if (d->destination.address) {
         return !is_exchange_address(span_str(d->destination.address));

@@ -217,7 +217,6 @@ void shovel_identity_watch(struct shovel *s);
 void shovel_identity_check_oldest(struct shovel *s, const struct link_message *m, uint64_t offset);
 void shovel_identity_accept(struct shovel *s);  // The position belongs to the present consumer's stream.
 void shovel_identity_reject(struct shovel *s, const char *why);
-bool shovel_identity_saves_proofs(const struct shovel *s);
 // For each delivery from a stream. Returns false if it only served to recognise the stream.
 bool shovel_identity_note(struct shovel *s, const struct link_message *m, uint64_t offset);
 

@@ -275,11 +275,7 @@ static void on_oldest(struct shovel *s, const struct link_message *m, uint64_t o
     if (s->state == SHOVEL_OVER) {
         return;
     }
-    if (s->identity.is_in_doubt || shovel_identity_saves_proofs(s)) {
-        ask(s, SURVEY_NEWEST, 0);
-    } else {
-        finish(s);
-    }
+    ask(s, SURVEY_NEWEST, 0);
 }
 
 void shovel_survey_on_deliver(void *ctx, struct link_end *end, const struct link_delivery *d)
@@ -431,7 +427,7 @@ static void note_beginning(struct shovel *s)
 bool shovel_survey_comes_first(struct shovel *s)
 {
     if (s->position.is_known || s->survey.has_begun || !is_of_remote_stream(s) ||
-        s->identity.offered_id.text[0] != '\0' || !shovel_identity_saves_proofs(s)) {
+        s->identity.offered_id.text[0] != '\0') {
         return false;
     }
     struct table_value start;
@@ -448,7 +444,7 @@ static bool needs_repeating(const struct shovel *s)
 {
     const struct shovel_second *saved = &s->identity.stored;
     const bool has_passed_it = s->position.next != s->survey.next && s->position.next > saved->later + 1;
-    return s->survey.is_due && (!saved->is_known || has_passed_it) && shovel_identity_saves_proofs(s);
+    return s->survey.is_due && (!saved->is_known || has_passed_it);
 }
 
 void shovel_survey_if_due(struct shovel *s)
