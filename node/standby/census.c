@@ -73,7 +73,7 @@ static void add_node(void *ctx, uint32_t node_id, json_t *answer)
     struct count *c = ctx;
     struct required counts = {.object = answer};
     c->result.transient_messages += required_count(&counts, "transient_messages");
-    c->result.carried_messages += count_or(answer, "carried_messages", 0);  // Version 0.6.0 carries none.
+    c->result.carried_messages += required_count(&counts, "carried_messages");
     if ((!answer_is_ok(answer) || counts.missing) && !flag_at(answer, "stopped")) {
         c->result.silent_nodes++;
         c->result.silent_node_id = node_id;

@@ -221,7 +221,7 @@ static void on_failed(void *ctx, struct link_end *end, const struct link_error *
     }
     c->is_node_at_fault = true;
     standby_client_fail(c, error.code == REPLY_UNEXPECTED_FRAME
-                               ? "the other side cannot be a primary, which needs Warren 0.6.0 or later"
+                               ? "the other side cannot be a primary, which needs Warren 0.8.0 or later"
                                : error.text);
 }
 

@@ -65,9 +65,7 @@ json_t *duty_name(const struct duty *d)
 
 void duty_end_calls(struct duty *d)
 {
-    if (standby_can_recover(d->mgmt)) {
-        d->record.following.former_uris = d->record.following.uris;
-    }
+    d->record.following.former_uris = d->record.following.uris;
     d->record.following.uris = standby_field("");
 }
 

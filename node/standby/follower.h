@@ -69,7 +69,6 @@ struct follower {
     struct list saves;  // The first one is being written.
 
     // prepare.c
-    bool can_primary_degrade;  // It can hand over without a queue that is down, and send removals alone.
     uint64_t cluster;          // As the primary has named itself.
     struct buf names;          // What is being deleted or forgotten, as by buf_str8.
     struct reader rest;        // Of those.

@@ -96,8 +96,8 @@ static void tell_nodes(struct mgmt *m, const char *vhost, const struct standby_i
 bool idle_is_possible(struct follower *f)
 {
     const uint64_t next_round_ns = f->round.started_ns + f->options->interval_ms * NS_PER_MS;
-    if (!standby_can_recover(f->mgmt) || f->options->promotion != PROMOTION_IS(NONE) ||
-        f->round.outcome != ROUND_SOUND || f->complete_version == 0 ||
+    if (f->options->promotion != PROMOTION_IS(NONE) || f->round.outcome != ROUND_SOUND ||
+        f->complete_version == 0 ||
         f->complete_version != standby_progress_version(follower_vhost(f), SIDE_STANDBY) ||
         next_round_ns > f->complete_ns + FULL_ROUND_MS * NS_PER_MS) {
         return false;
@@ -163,8 +163,8 @@ static void ask_next_subject(void *ctx, bool has_changed)
 void idle_try(struct primary *p, idle_told_fn *done, void *ctx)
 {
     const struct broker_vhost *v = broker_vhost_find(p->mgmt->broker, span_str(p->vhost));
-    if (!standby_can_recover(p->mgmt) || broker_vhost_status(v).state != VHOST_OPEN ||
-        p->complete_version == 0 || p->complete_version != standby_progress_version(v, SIDE_PRIMARY)) {
+    if (broker_vhost_status(v).state != VHOST_OPEN || p->complete_version == 0 ||
+        p->complete_version != standby_progress_version(v, SIDE_PRIMARY)) {
         done(ctx, true);
         return;
     }

@@ -185,7 +185,7 @@ static void store_positions(void *ctx, const struct map *items)
 
 void inventory_begin_promotion(struct duty *d, bool is_exact)
 {
-    if (!d->link || !standby_can_recover(d->mgmt)) {
+    if (!d->link) {
         duty_move(d, VHOST_PROMOTING);
         return;
     }

@@ -2,7 +2,7 @@
 // What a node keeps for all its standbys and primaries, and what the files of this folder share.
 // Thread: worker 0.
 #pragma once
-#include "node/base/feature.h"
+#include "node/base/level.h"
 #include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/broker/pattern.h"
@@ -37,10 +37,6 @@ static inline uint64_t standby_now(const struct mgmt *m)
 static inline int64_t standby_time_ms(const struct mgmt *m)
 {
     return host_time_ms(m->config.host);
-}
-static inline bool standby_can_recover(const struct mgmt *m)
-{
-    return feature_is_enabled(FEATURE_STANDBY_RECOVERY, broker_level(m->broker));
 }
 void standby_free_values(struct map *m);              // And deinitializes the map.
 uint64_t standby_random_id(void);                     // It is positive as an int64_t.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // How far each queue of a primary was copied. A standby stores this at its promotion, so that both sites can
-// tell later which messages are only on the former primary. It needs FEATURE_STANDBY_RECOVERY.
+// tell later which messages are only on the former primary.
 // Thread: worker 0.
 #pragma once
 #include "node/standby/node.h"

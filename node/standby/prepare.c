@@ -159,11 +159,12 @@ static void on_welcome(struct follower *f)
 {
     Warren__StandbyProgress *p = &f->progress.fields;
     f->cluster = count_or(f->answer, "cluster", 0);
-    f->can_primary_degrade = flag_at(f->answer, "can_degrade");
     // Only a standby that has asked for a handover believes that it has got one.
     f->has_primary_handed_over = f->options->deadline_ms != 0 && flag_at(f->answer, "has_handed_over");
     if (f->cluster == 0 || !read_losses(f, json_attachment(f->answer))) {
         follower_fail(f, STANDBY_IS(DOWN), "the primary's greeting is malformed");
+    } else if (!flag_at(f->answer, "can_degrade")) {  // Every primary says so from level 8 on.
+        follower_fail(f, STANDBY_IS(STALLED), "the primary " STANDBY_TOO_OLD);
     } else if (f->has_primary_handed_over && p->is_whole && standby_losses_count(follower_vhost(f)) == 0) {
         follower_end(f, FOLLOWER_TAKES_OVER, "");
     } else if (p->condition > STANDBY_IS(STALLED)) {

@@ -55,9 +55,11 @@ void primary_refuse(struct mgmt_request *r, const char *condition, const char *w
 extern const struct mgmt_subject mgmt_standby_greeting_ops, mgmt_standby_inquiry_ops, mgmt_standby_round_ops,
     mgmt_standby_handover_ops;
 
-// primary_greeting.c. The lowest feature level at which a standby can store all that the vhost sends.
-uint32_t primary_standby_level(const struct mgmt *m, const struct broker_vhost *v);
-// Calls `next` if the standby may have all that the vhost holds, and otherwise refuses.
+// The lowest cluster level at which a standby can store all that a primary sends. Level 10 adds nothing to
+// that.
+enum { STANDBY_LEVEL_MIN = CLUSTER_LEVEL_FLOOR };
+
+// primary_greeting.c. Calls `next` if the standby may have all that the vhost holds, and otherwise refuses.
 void primary_check_fitness(struct primary *p, struct mgmt_request *r, void (*next)(struct mgmt_request *r));
 // primary_round.c. The standby has asked for something, so the round makes progress.
 void primary_renew(struct primary *p);

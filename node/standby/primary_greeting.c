@@ -2,7 +2,6 @@
 // The first request of a standby's connection: who it is, and whether this is the primary that it has copied.
 #include "node/base/escape.h"
 #include "node/base/log.h"
-#include "node/broker/queue_update.h"
 #include "node/mgmt/fields.h"
 #include "node/standby/primary.h"
 #include <stdio.h>
@@ -43,28 +42,11 @@ static void on_queues_checked(void *ctx)
     free(f);
 }
 
-// An updated queue is all that levels 8 and 9 add to what a standby is sent without asking for it.
-uint32_t primary_standby_level(const struct mgmt *m, const struct broker_vhost *v)
-{
-    const uint32_t level = broker_level(m->broker);
-    if (broker_vhost_has_updated_queue(v)) {
-        return level;
-    }
-    if (level >= feature_level(FEATURE_STANDBY) && level <= feature_level(FEATURE_POISON_BLAME)) {
-        return feature_level(FEATURE_STANDBY);
-    }
-    return level;
-}
-
 void primary_check_fitness(struct primary *p, struct mgmt_request *r, void (*next)(struct mgmt_request *r))
 {
     struct broker *b = p->mgmt->broker;
-    const struct broker_vhost *v = broker_vhost_find(b, span_str(p->vhost));
-    if (p->standby_level < primary_standby_level(p->mgmt, v)) {
-        primary_refuse(r, "stalled",
-                       broker_vhost_has_updated_queue(v)
-                           ? "the standby's feature level is too low for a queue that was updated; upgrade it"
-                           : "the standby's cluster has a lower feature level; upgrade it");
+    if (p->standby_level < STANDBY_LEVEL_MIN) {
+        primary_refuse(r, "stalled", "the standby " STANDBY_TOO_OLD);
     } else if (grants_are_asked(request_caller(r).grants)) {
         primary_refuse(
             r, "stalled",
@@ -94,7 +76,7 @@ static void welcome(struct primary *p, struct mgmt_request *r, const struct brok
     standby_losses_list(v, &losses);
     standby_answer_bytes(r,
                          json_pack("{s:I, s:b, s:b}", "cluster", (json_int_t)standby_cluster_hash(p->mgmt),
-                                   "can_degrade", standby_can_recover(p->mgmt), "has_handed_over",
+                                   "can_degrade", true, "has_handed_over",
                                    broker_vhost_status(v).state == VHOST_HANDED_OVER),
                          buf_span(&losses));
     buf_deinit(&losses);

@@ -20,7 +20,7 @@ static void standby_describe(struct mgmt_request *r)
         json_pack("{s:s, s:b, s:s}", "state", vhost_state_name(record.status.state), "has_standby",
                   record.followed.id != 0, "vhost", request_option(r, "vhost", "/"));
     wire_set_number(fields, "cluster", standby_cluster_hash(r->mgmt));
-    wire_set_number(fields, "standby_level", primary_standby_level(r->mgmt, v));
+    wire_set_number(fields, "standby_level", STANDBY_LEVEL_MIN);
     standby_answer_bytes(r, fields, standby_positions_find(v, POSITIONS_AT_PROMOTION));
     standby_record_deinit(&record);
 }

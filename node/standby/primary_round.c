@@ -17,17 +17,12 @@ static void read_progress(const struct primary *p, struct standby_progress *out)
                           out);
 }
 
-// update_queue reads it from the record, on any node and while the standby is away.
-static uint32_t level_to_record(const struct primary *p)
-{
-    return feature_is_enabled(FEATURE_QUEUE_UPDATES, broker_level(p->mgmt->broker)) ? p->standby_level : 0;
-}
-
+// A node of 0.8.0 reads the standby's level from the record before it allows update_queue.
 static bool is_level_recorded(const struct primary *p)
 {
     struct standby_progress progress;
     read_progress(p, &progress);
-    const bool is_recorded = progress.fields.standby_level == level_to_record(p);
+    const bool is_recorded = progress.fields.standby_level == p->standby_level;
     standby_progress_deinit(&progress);
     return is_recorded;
 }
@@ -37,7 +32,7 @@ static void write_progress(const struct primary *p, struct standby_progress *pro
 {
     progress->fields.heard_ms = standby_time_ms(p->mgmt);
     progress->fields.interval_ms = p->interval_ms;
-    progress->fields.standby_level = level_to_record(p);
+    progress->fields.standby_level = p->standby_level;
     progress->fields.node = standby_field(p->mgmt->config.node_name);
     progress->fields.exclude = p->exclusion.pattern.text;
     standby_progress_write(p->mgmt->broker, p->vhost, SIDE_PRIMARY, progress, done, ctx);

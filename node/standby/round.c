@@ -292,7 +292,7 @@ void round_begin(struct follower *f)
     // An alarm ends the connection, and what fills the disk may have left the primary long ago.
     const Warren__StandbyProgress *p = &f->progress.fields;
     const bool is_shedding = f->round.started_ns == 0 && f->mgmt->config.alarms->all != 0 && !p->is_whole &&
-                             p->condition == STANDBY_IS(STALLED) && f->can_primary_degrade;
+                             p->condition == STANDBY_IS(STALLED);
     f->round = (struct round){.is_shedding = is_shedding,
                               .started_ns = standby_now(f->mgmt),
                               .started_ms = standby_time_ms(f->mgmt)};

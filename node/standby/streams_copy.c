@@ -473,7 +473,7 @@ static void record_positions(void *streams)
     struct mgmt *m = standby_mgmt(s->link);
     const struct broker_vhost *v = broker_vhost_find(m->broker, span_str(standby_vhost(s->link)));
     const uint64_t digest = list_single_copies(s, NULL);
-    if (!v || !standby_can_recover(m) || standby_is_shedding(s->link) || digest == s->recorded_digest) {
+    if (!v || standby_is_shedding(s->link) || digest == s->recorded_digest) {
         standby_step_done(s->link);
         return;
     }

@@ -20,8 +20,7 @@ static json_t *attempt_of(const struct follower *f)
 // With --accept-incomplete the pause is kept short instead.
 bool takeover_is_exact(const struct follower *f)
 {
-    return f->options->promotion == PROMOTION_IS(PLANNED) && !f->options->accepts_incomplete &&
-           f->can_primary_degrade && standby_can_recover(f->mgmt);
+    return f->options->promotion == PROMOTION_IS(PLANNED) && !f->options->accepts_incomplete;
 }
 
 static void end_as(struct follower *f, enum follower_end how, const char *why)
@@ -123,9 +122,7 @@ static void on_left_out(struct follower *f)
 static void give_up_for_round(struct follower *f)
 {
     const char *advice = "";
-    if (map_count(&f->absent_sources) > 0 && !f->can_primary_degrade) {
-        advice = ". Start its nodes, or give --force, which loses the newest messages of all queues";
-    } else if (map_count(&f->absent_sources) > 0 && !f->options->accepts_incomplete) {
+    if (map_count(&f->absent_sources) > 0 && !f->options->accepts_incomplete) {
         advice = ". Start its nodes, or give --accept-incomplete to leave behind its newest messages and "
                  "the transient ones of all queues. With --dry-run, that counts them";
     }
@@ -137,8 +134,8 @@ static void give_up_for_round(struct follower *f)
 void takeover_consider(struct follower *f)
 {
     const bool is_partial = f->round.outcome == ROUND_PARTIAL;
-    const bool is_complete = f->round.outcome == ROUND_SOUND ||
-                             (is_partial && f->options->accepts_incomplete && f->can_primary_degrade);
+    const bool is_complete =
+        f->round.outcome == ROUND_SOUND || (is_partial && f->options->accepts_incomplete);
     if (f->round.is_shedding) {
         round_begin(f);
     } else if (is_complete && f->has_primary_handed_over) {

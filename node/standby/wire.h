@@ -5,6 +5,11 @@
 #include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 
+// Follows "the primary" or "the standby" in the refusal of a site below CLUSTER_LEVEL_FLOOR.
+#define STANDBY_TOO_OLD                                                                                      \
+    "runs a release before 0.8.0, or is held at the level of one. Upgrade it to 0.8.0 or later, and raise "  \
+    "its level"
+
 enum {
     STANDBY_PROTOCOL_VERSION = 1,
     // The most unanswered requests of a connection, and their bytes. The primary closes one that has more.

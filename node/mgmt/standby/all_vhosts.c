@@ -246,9 +246,7 @@ static void on_listed(void *ctx, json_t *answer)
         on_chosen(a);
     } else {
         mgmt_fail(a->request, RC_NOT_CONNECTED, EXIT_UNAVAILABLE,
-                  "the other site does not list its vhosts: %s",
-                  other_site_is_too_old(answer) ? "it runs 0.6.0, so name each vhost with -p"
-                                                : text_at(answer, "error"));
+                  "the other site does not list its vhosts: %s", other_site_error(answer));
         run_free(a);
     }
     json_decref(answer);

@@ -81,9 +81,9 @@ void other_site_close(struct other_site *o)
     *o = (struct other_site){0};
 }
 
-bool other_site_is_too_old(const json_t *answer)
+const char *other_site_error(const json_t *answer)
 {
-    return answer_exit(answer) == EXIT_USAGE;
+    return answer_exit(answer) == EXIT_USAGE ? "it " STANDBY_TOO_OLD : text_at(answer, "error");
 }
 
 uint64_t other_site_describe_queues(struct span queues, struct buf *text, uint64_t *uncounted)

@@ -17,8 +17,8 @@ void other_site_open(struct other_site *o, struct mgmt *m, const char *uris);  /
 // From now on, every question fails that is not answered within this time.
 void other_site_set_deadline(struct other_site *o, struct mgmt *m, uint32_t ms);
 void other_site_close(struct other_site *o);  // Accepts one that is zeroed.
-// Whether the answer is the refusal of a release that does not know the request.
-bool other_site_is_too_old(const json_t *answer);
+// The text of a failure. A release that does not know the request is told the way forward.
+const char *other_site_error(const json_t *answer);
 
 // Appends a line for each queue of a list from uncopied_count, up to a limit. Returns the sum of their
 // messages, and counts in `*uncounted` the queues that have not answered.

@@ -81,8 +81,7 @@ static void local_standby_left_out(struct mgmt_request *r)
 {
     const struct follower *f = follower_find(r->mgmt, request_option(r, "vhost", "/"));
     if (f && f->cluster != 0) {
-        const bool is_exact =
-            flag_at(r->request, "is_exact") && f->can_primary_degrade && standby_can_recover(r->mgmt);
+        const bool is_exact = flag_at(r->request, "is_exact");
         standby_client_ask(f->client, "standby_left_out", json_pack("{s:b}", "is_exact", is_exact), pass_on,
                            r);
     } else {
@@ -208,10 +207,7 @@ static void record_wish(struct promotion *p, const struct broker_vhost *v, struc
             o->uris = standby_field("");  // It has copied nothing, so it succeeds nobody.
         }
         standby_progress_deinit(&progress);
-        o->promotion = PROMOTION_IS(FORCED);
-        if (!standby_can_recover(r->mgmt)) {
-            record->status.state = VHOST_PROMOTING;  // Otherwise the link stores the positions first.
-        }
+        o->promotion = PROMOTION_IS(FORCED);  // The link stores the positions, and then changes the state.
     } else {
         o->promotion = PROMOTION_IS(PLANNED);
         o->deadline_ms = standby_time_ms(r->mgmt) + STANDBY_PLANNED_MS;

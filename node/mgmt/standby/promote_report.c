@@ -112,9 +112,7 @@ static void describe_omissions(struct buf *text, const struct promote_report *re
     if (report->is_forced || is_incomplete) {
         buf_printf(text, "transient messages; the delays of retries, which are ready at once; ");
     } else {
-        buf_printf(text,
-                   "the delays of retries in queues that have message groups or over %d MiB, or if a site is "
-                   "below level 8; ",
+        buf_printf(text, "the delays of retries in queues that have message groups or over %d MiB; ",
                    QUEUE_EXACT_COPY_BYTES_MAX >> 20);
     }
     buf_printf(text, "delivery counts; annotations that consumers have added; kept messages; the tags "

@@ -448,10 +448,7 @@ static void on_plan(void *ctx, json_t *answer)
         carry_out(c);
         return;
     }
-    const char *why = answer_is_ok(answer) ? "its answer is malformed"
-                      : other_site_is_too_old(answer)
-                          ? "it runs 0.6.0. Upgrade it, and do not overwrite it before"
-                          : text_at(answer, "error");
+    const char *why = answer_is_ok(answer) ? "its answer is malformed" : other_site_error(answer);
     mgmt_fail(c->request, RC_NOT_CONNECTED, EXIT_UNAVAILABLE, "the former primary cannot be read: %s", why);
     recovery_free(c);
 }
@@ -499,10 +496,7 @@ static void recover_standby(struct mgmt_request *r)
         record.following.uris[0] != '\0' ? record.following.uris : record.following.former_uris;
     const char *uris = request_option(r, "uri", known);
     struct buf shown = {0}, why = {0};
-    if (!standby_can_recover(r->mgmt)) {
-        broker_feature_explain(r->mgmt->broker, FEATURE_STANDBY_RECOVERY, &why);
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", SPAN_TEXT(why));
-    } else if (record.status.state != VHOST_OPEN) {
+    if (record.status.state != VHOST_OPEN) {
         mgmt_fail(r, RC_CONFLICT, EXIT_DATAERR,
                   "the vhost is not open here. Run this on the site that has taken over");
     } else if (uris[0] == '\0') {

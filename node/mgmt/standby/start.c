@@ -176,17 +176,18 @@ static void object(struct start *s, int exit_code, const char *what, const char 
     }
 }
 
-static void judge_other_site(struct start *s, json_t *answer, bool is_open)
+static void on_description(void *ctx, json_t *answer)
 {
+    struct start *s = ctx;
     struct mgmt_request *r = s->request;
     other_site_close(&s->site);
     if (!answer_is_ok(answer)) {
-        object(s, EXIT_UNAVAILABLE, "cannot be asked: ", text_at(answer, "error"));
+        object(s, EXIT_UNAVAILABLE, "cannot be asked: ", other_site_error(answer));
     } else if (count_or(answer, "cluster", 0) == standby_cluster_hash(r->mgmt) &&
                strcmp(text_at(answer, "vhost"), s->vhost) == 0) {
         object(s, EXIT_DATAERR, "is this very vhost. ",
                "The URI must name a node of the other cluster, and not a load balancer");
-    } else if (!is_open) {
+    } else if (strcmp(text_at(answer, "state"), vhost_state_name(VHOST_OPEN)) != 0) {
         object(s, EXIT_DATAERR, "is not open, so it cannot be a primary. ",
                "Run start_standby on the closed site, with the URI of the open one");
     } else if (flag_at(answer, "has_standby") && !request_flag(r, "replace")) {
@@ -198,23 +199,6 @@ static void judge_other_site(struct start *s, json_t *answer, bool is_open)
         count_messages(s, json_attachment(answer));
     }
     json_decref(answer);
-}
-
-static void on_old_description(void *ctx, json_t *answer)
-{
-    judge_other_site(ctx, answer, flag_at(answer, "stays_open"));
-}
-
-// 0.6.0 tells whether it is open only to a standby that it does not know, and then changes nothing.
-static void on_description(void *ctx, json_t *answer)
-{
-    struct start *s = ctx;
-    if (other_site_is_too_old(answer)) {
-        json_decref(answer);
-        standby_client_ask(s->site.client, "standby_supersede", json_object(), on_old_description, s);
-    } else {
-        judge_other_site(s, answer, strcmp(text_at(answer, "state"), vhost_state_name(VHOST_OPEN)) == 0);
-    }
 }
 
 static void ask_other_site(struct start *s)
@@ -294,10 +278,7 @@ static bool may_start(struct start *s)
     const enum vhost_state state = s->record.status.state;
     struct buf why = {0};
     bool is_allowed = false;
-    if (!feature_is_enabled(FEATURE_STANDBY, broker_level(r->mgmt->broker))) {
-        broker_feature_explain(r->mgmt->broker, FEATURE_STANDBY, &why);
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", SPAN_TEXT(why));
-    } else if (!check_options(s, &why)) {
+    if (!check_options(s, &why)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", SPAN_TEXT(why));
     } else if (state == VHOST_MOVING_IN || state == VHOST_MOVING_OUT) {
         mgmt_fail(r, RC_CONFLICT, EXIT_DATAERR, "migrate is moving this vhost");
