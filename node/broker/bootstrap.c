@@ -7,17 +7,16 @@ enum { BOOTSTRAP_TIMEOUT_MS = 10000 };
 
 static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c)
 {
-    const uint32_t level = f->raises_level ? CLUSTER_LEVEL_OWN : CLUSTER_LEVEL_FLOOR;
-    vhost_record_put(b, c, f->vhost, "Default virtual host", level);
+    vhost_record_put(b, c, f->vhost, "Default virtual host");
     user_record_put(c, 0,
                     &(struct broker_user_info){.name = f->user,
-                                               .password = broker_configured_password(b, f->password, level),
+                                               .password = broker_configured_password(b, f->password),
                                                .tags = f->tags,
                                                .tags_count = f->tags_count});
     permission_record_put(c, &(struct broker_permission){.user = f->user,
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
-    defaults_put(b, c, f->vhost, f->user, level);
+    defaults_put(b, c, f->vhost, f->user);
 }
 
 void broker_found(struct broker *b, const struct broker_founding *f, meta_done_fn *done, void *ctx)

@@ -265,8 +265,7 @@ void node_record_put(struct broker *b, struct meta_command *c, struct span name,
 // vhosts.c, users.c, permissions.c, parameters.c. The *_record_put functions are for the first command.
 void vhost_told(struct broker *b, struct span name, const struct meta_change *c);
 void vhost_free(struct broker_vhost *v);
-void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description,
-                      uint32_t level);  // The cluster's, once the command is applied.
+void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description);
 // Whether this is worker 0 of the node that leads the metadata store, with a complete projection.
 bool broker_leads_metadata(struct broker *b);
 void user_told(struct broker *b, struct span name, const struct meta_change *c);
@@ -296,7 +295,7 @@ void taps_tell(struct broker *b, const struct meta_change *c);      // NULL: cha
 // quotas.c
 void quota_told(struct broker *b, bool is_of_user, struct span name, const struct meta_change *c);
 void quotas_deinit(struct broker *b);
-void quota_delete_with_user(struct broker *b, struct meta_command *c, struct span user);
+void quota_delete_with_user(struct meta_command *c, struct span user);
 
 // policies.c
 bool policies_hold_back(void *broker);  // For meta_subscriber.is_busy.

@@ -4,7 +4,6 @@
 // The projection refuses what is above a limit already. It cannot see creations that are under way on other
 // workers and nodes, so the command that creates an object also has the store count. If that fails, the
 // operation starts again with a projection that has caught up.
-#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/rules_internal.h"
@@ -44,25 +43,16 @@ void broker_explain_limit(const struct broker *b, enum broker_counted kind, stru
 
 // ---- conditions for the store ----
 
-static bool store_can_count(const struct broker *b)
-{
-    return feature_is_enabled(FEATURE_COUNTED_CONDITIONS, broker_level(b));
-}
-
-static void require_total(struct broker *b, struct meta_command *c, const char *folder, uint64_t max)
+static void require_total(struct meta_command *c, const char *folder, uint64_t max)
 {
     const struct meta_path path = {.depth = 2, .names = {span_str("vhosts"), span_str(folder)}};
-    if (store_can_count(b)) {
-        meta_require(c, &path, META_IF_TOTAL_MAX, max);
-    }
+    meta_require(c, &path, META_IF_TOTAL_MAX, max);
 }
 
-static void require_vhosts(struct broker *b, struct meta_command *c, uint64_t max)
+static void require_vhosts(struct meta_command *c, uint64_t max)
 {
     const struct meta_path path = {.depth = 1, .names = {span_str("vhosts")}};
-    if (store_can_count(b)) {
-        meta_require(c, &path, META_IF_CHILDREN_MAX, max);
-    }
+    meta_require(c, &path, META_IF_CHILDREN_MAX, max);
 }
 
 // Each vhost's default exchange counts but is not stored, so the room that is left after this command is
@@ -73,8 +63,8 @@ static void require_exchanges(struct broker *b, struct meta_command *c, int64_t 
 {
     assert(room_left >= 0);
     const uint64_t vhosts = map_count(&b->vhosts) + new_vhosts + (uint64_t)room_left / VHOST_FIRST_EXCHANGES;
-    require_vhosts(b, c, vhosts);
-    require_total(b, c, "exchanges", limit_of(b, COUNTED_EXCHANGES) - vhosts);
+    require_vhosts(c, vhosts);
+    require_total(c, "exchanges", limit_of(b, COUNTED_EXCHANGES) - vhosts);
 }
 
 // ---- queues ----
@@ -109,11 +99,11 @@ bool op_queue_fits(struct op *op)
 void op_require_queue_fits(struct op *op, struct meta_command *c)
 {
     const struct meta_path queues = path_in_vhost(span_str(op->vhost), span_str("queues"));
-    if (vhost_max_queues(op) >= 0 && store_can_count(op->broker)) {
+    if (vhost_max_queues(op) >= 0) {
         meta_require(c, &queues, META_IF_CHILDREN_MAX, (uint64_t)vhost_max_queues(op));
     }
     if (limit_of(op->broker, COUNTED_QUEUES) != CONFIG_UNLIMITED) {
-        require_total(op->broker, c, "queues", limit_of(op->broker, COUNTED_QUEUES));
+        require_total(c, "queues", limit_of(op->broker, COUNTED_QUEUES));
     }
 }
 
@@ -145,30 +135,8 @@ void op_require_exchange_fits(struct op *op, struct meta_command *c)
 
 // ---- vhosts ----
 
-bool broker_vhost_defaults_are_possible(struct broker *b, struct span vhost, struct buf *why)
-{
-    if (defaults_have_mirroring(b, vhost) &&
-        !feature_is_enabled(FEATURE_MIRRORING_POLICIES, broker_level(b))) {
-        buf_printf(why,
-                   "cannot create vhost '%.*s' with its policy from default_policies: ", SPAN_ARGS(vhost));
-        broker_feature_explain(b, FEATURE_MIRRORING_POLICIES, why);
-        return false;
-    }
-    struct buf reason = {0};
-    const bool is_possible = !defaults_find_quota(b, vhost) || broker_quotas_are_available(b, &reason);
-    if (!is_possible) {
-        buf_printf(why, "cannot create vhost '%.*s' with its quota from default_quotas: %.*s",
-                   SPAN_ARGS(vhost), SPAN_ARGS(reason));
-    }
-    buf_deinit(&reason);
-    return is_possible;
-}
-
 bool vhost_fits(struct broker *b, const struct meta_path *vhost, struct buf *why)
 {
-    if (!broker_vhost_defaults_are_possible(b, vhost->names[1], why)) {
-        return false;
-    }
     const bool has_room = broker_room(b, COUNTED_VHOSTS) > 0;
     if (has_room && broker_room(b, COUNTED_EXCHANGES) >= VHOST_FIRST_EXCHANGES) {
         return true;
@@ -181,7 +149,7 @@ bool vhost_fits(struct broker *b, const struct meta_path *vhost, struct buf *why
 void vhost_require_fits(struct broker *b, struct meta_command *c)
 {
     if (limit_of(b, COUNTED_VHOSTS) != CONFIG_UNLIMITED) {
-        require_vhosts(b, c, limit_of(b, COUNTED_VHOSTS));
+        require_vhosts(c, limit_of(b, COUNTED_VHOSTS));
     }
     const int64_t room = broker_room(b, COUNTED_EXCHANGES);
     if (room != INT64_MAX) {

@@ -29,7 +29,7 @@ void broker_link_cursor_open(struct broker *b, struct map_cursor *cursor);
 struct span broker_link_state(struct broker *b, const struct broker_link *l);
 
 // Each of these changes succeeds only if the record still has `l->version`, which is what fences a former
-// owner. The caller must have checked that the cluster has FEATURE_LINKS.
+// owner.
 
 struct broker_link_put {
     bool drops_state;

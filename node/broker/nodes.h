@@ -38,7 +38,7 @@ void broker_node_replace(struct broker *b, const struct broker_node *known, stru
 // Marks a node as in maintenance mode, or not.
 void broker_node_maintenance(struct broker *b, struct span name, bool is_draining, broker_done_fn *done,
                              void *ctx);
-// Records a node's zone, which may be empty. Like the next function, it needs FEATURE_ZONES.
+// Records a node's zone, which may be empty.
 void broker_node_set_zone(struct broker *b, struct span name, const char *zone, broker_done_fn *done,
                           void *ctx);
 // Begins or cancels the decommissioning of a node.

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Life of an operation (op.h): created with copies of what was asked, answered at the worker's next turn, freed.
+#include "node/broker/op.h"
 #include "metastore/result_text.h"
 #include "metastore/visible.h"
-#include "node/broker/op.h"
-#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
 #include "node/broker/policies/compatibility.h"
@@ -53,9 +52,7 @@ struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker
 
 struct span op_declarer(const struct op *op)
 {
-    const struct broker *b = op->broker;
-    const bool is_stored = feature_is_enabled(FEATURE_DECLARERS, broker_level(b));
-    return is_stored && op->user.len <= UINT8_MAX ? op->user : span_str("");
+    return op->user.len <= UINT8_MAX ? op->user : span_str("");
 }
 
 struct span op_copy(struct op *op, struct span s)

@@ -54,7 +54,7 @@ static inline struct broker_caller op_caller(const struct op *op)
 {
     return (struct broker_caller){.name = op->user, .grants = op->grants, .client_id = op->client_id};
 }
-// Who a new record names as its declarer: nobody for an operator, and before FEATURE_DECLARERS.
+// Who a new record names as its declarer: nobody for an operator.
 struct span op_declarer(const struct op *op);
 struct span op_copy(struct op *op, struct span s);       // Freed with the op.
 struct span op_copy_name(struct op *op, struct span s);  // Without CR and LF (data-plane §1.10).

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The two reasons why a client cannot use a queue that exists: another connection owns it, or it is not
 // replicated and its node is down. Reply codes and texts are RabbitMQ's.
-#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/queue_parts.h"
 #include <stdarg.h>
@@ -85,10 +84,9 @@ uint32_t broker_queue_absent_node(struct broker *b, const struct broker_queue *q
     return home;
 }
 
-bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, struct broker_result *why)
+bool broker_queue_refuses_get(const struct broker_queue *q, struct broker_result *why)
 {
-    if (!q->is_single_active || (queue_type_traits(q->type)->has_get_beside_single_active &&
-                                 feature_is_enabled(FEATURE_GET_BESIDE_SINGLE_ACTIVE, broker_level(b)))) {
+    if (!q->is_single_active || queue_type_traits(q->type)->has_get_beside_single_active) {
         return false;
     }
     *why = (struct broker_result){.rc = RC_CONFLICT, .code = REPLY_RESOURCE_LOCKED};

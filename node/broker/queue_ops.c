@@ -259,13 +259,6 @@ static bool check_level(struct op *op, enum queue_type type)
         }
         return false;
     }
-    if (policy_has_first_version(op->arguments) &&
-        !feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(op->broker))) {
-        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
-                  "invalid arg 'x-queue-version' for queue '%.*s' in vhost '%s': \"unsupported queue version '1'\"",
-                  SPAN_ARGS(op->name), op->vhost);
-        return false;
-    }
     if (!queue_driver_is_ready(c->queues, type)) {
         op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
                 "queue type '%s' is not supported by this version of Warren", traits->name);
@@ -507,24 +500,22 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     }
     r.type = (char *)(uintptr_t)queue_type_name(type);
     r.durable = op->is_durable;
-    r.shown_durable =
-        op->is_shown_durable && feature_is_enabled(FEATURE_DURABLE_EXCLUSIVE_QUEUES, broker_level(b));
+    r.shown_durable = op->is_shown_durable;
     r.auto_delete = op->is_auto_delete;
     r.arguments.data = (uint8_t *)(uintptr_t)op->arguments.ptr;
     r.arguments.len = op->arguments.len;
     r.declared_by = record_bytes(op_declarer(op));
     r.incarnation = op->is_durable ? 0 : queue_node_incarnation(b->config.queues, nodes[0]);
-    if (r.n_member_nodes > 1 && !queue_type_traits(type)->has_driver &&
-        feature_is_enabled(FEATURE_FIRST_LEADERS, broker_level(b))) {
+    if (r.n_member_nodes > 1 && !queue_type_traits(type)->has_driver) {
         r.first_leader_incarnation = queue_node_incarnation(b->config.queues, nodes[0]);
     }
     r.owner = op->is_exclusive ? queue_owner_id(b, op->connection) : 0;
-    if (queue_type_traits(type)->has_driver && feature_is_enabled(FEATURE_EXACT_RESTORE, broker_level(b))) {
+    if (queue_type_traits(type)->has_driver) {
         r.restored_at_ms = op->restored_at_ms;
     }
     r.copy_of = op->copy_of;
     Warren__QueueUpdate update = WARREN__QUEUE_UPDATE__INIT;
-    if (op->has_previous && feature_is_enabled(FEATURE_QUEUE_UPDATES, broker_level(b))) {
+    if (op->has_previous) {
         update.has_previous = true;
         update.previous_arguments = record_bytes(op->previous);
         r.update = &update;

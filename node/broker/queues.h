@@ -90,7 +90,7 @@ bool broker_queue_refuses(struct broker *b, const struct broker_queue *q, uint64
 // otherwise 0. `incarnation` is the last that was heard of it, or 0.
 uint32_t broker_queue_absent_node(struct broker *b, const struct broker_queue *q, uint64_t *incarnation);
 // Like broker_queue_refuses for basic.get alone, which a single active consumer may rule out (405).
-bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, struct broker_result *why);
+bool broker_queue_refuses_get(const struct broker_queue *q, struct broker_result *why);
 // Call when a connection ends, however it ends. Returns false if it owns no queue. Otherwise its exclusive
 // queues are deleted, and `done` (which may be NULL) runs once they are gone or the first attempt has failed.
 // The broker keeps trying until they are gone.
@@ -129,7 +129,7 @@ void broker_member_change(struct broker *b, const struct broker_member_change *c
 // Why broker_queue_move_home refuses the queue, or NULL if it does not.
 const char *broker_queue_why_immovable(const struct broker_queue *q);
 // Moves a durable classic queue to a node (docs/reference/consensus-engines.md). Asked like
-// broker_member_change, with FEATURE_QUEUE_MOVES. RC_OK: the move is under way and needs no further call.
+// broker_member_change. RC_OK: the move is under way and needs no further call.
 // RC_EXISTS: the queue is on that node. RC_BUSY: another change is under way. RC_NOT_LEADER,
 // RC_NOT_CONNECTED, RC_INVALID, RC_TOO_LARGE, RC_NO_QUORUM, RC_NOT_FOUND.
 void broker_queue_move_home(struct broker *b, uint64_t group, uint32_t node_id, broker_done_fn *done,

@@ -20,13 +20,11 @@ void defaults_fill_limits(struct broker *b, struct span vhost, Warren__VhostReco
                           Warren__Limit storage[2]);
 // Adds the users, permissions and operator policies of a new vhost to the command that creates it. The user
 // `except` is left out; it may be NULL.
-void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except,
-                  uint32_t level);
+void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except);
 // The result points into `d` and into `definition`, which must start empty.
 struct broker_policy defaults_policy(const struct config_default_policy *d, struct buf *definition);
 // Tells of each operator policy with which a new vhost starts.
 void defaults_policy_each(struct broker *b, struct span vhost, broker_policy_fn *each, void *ctx);
-bool defaults_have_mirroring(struct broker *b, struct span vhost);  // Whether one of those has ha-mode.
 // The result points to `vhost`.
 struct broker_quota defaults_quota(const struct config_default_quota *d, const char *vhost);
 // The quota with which a new vhost starts, or NULL.

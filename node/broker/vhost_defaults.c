@@ -107,17 +107,6 @@ static void put_mirroring(struct buf *definition, const struct config_default_po
     }
 }
 
-bool defaults_have_mirroring(struct broker *b, struct span vhost)
-{
-    for (uint32_t i = 0; b->config.rules && i < b->config.rules->policies.count; i++) {
-        const struct config_default_policy *d = b->config.rules->policies.items[i];
-        if (d->ha_mode && matches(b, d->vhost_pattern, vhost)) {
-            return true;
-        }
-    }
-    return false;
-}
-
 struct broker_policy defaults_policy(const struct config_default_policy *d, struct buf *definition)
 {
     const struct {
@@ -188,7 +177,7 @@ void broker_default_user_each(struct broker *b, struct span vhost, void (*each)(
 // A user that exists keeps its password and tags, unless it is a standby's copy. The command fails if that
 // has changed meanwhile.
 static void put_user(struct broker *b, struct meta_command *c, const char *vhost,
-                     const struct config_default_user *d, uint32_t level)
+                     const struct config_default_user *d)
 {
     const struct broker_user_info *stored = broker_user_info(b, span_str(d->name));
     if (!stored || stored->is_copied) {
@@ -197,7 +186,7 @@ static void put_user(struct broker *b, struct meta_command *c, const char *vhost
                                         .tags = (const char *const *)d->tags.items,
                                         .tags_count = d->tags.count};
         if (d->password) {
-            user.password = broker_configured_password(b, d->password, level);
+            user.password = broker_configured_password(b, d->password);
         }
         const struct meta_path path = path_user(span_str(d->name));
         user_record_put(c, record_version(b, &path), &user);
@@ -210,8 +199,7 @@ static void put_user(struct broker *b, struct meta_command *c, const char *vhost
     permission_record_put(c, &permission);
 }
 
-void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except,
-                  uint32_t level)
+void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except)
 {
     const struct config_rules *rules = b->config.rules;
     const struct config_default_quota *default_quota = defaults_find_quota(b, span_str(vhost));
@@ -223,7 +211,7 @@ void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, c
     for (uint32_t i = 0; rules && i < rules->users.count; i++) {
         const struct config_default_user *d = rules->users.items[i];
         if (!(except && strcmp(d->name, except) == 0) && matches(b, d->vhost_pattern, span_str(vhost))) {
-            put_user(b, c, vhost, d, level);
+            put_user(b, c, vhost, d);
         }
     }
 }

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/broker/vhost_state.h"
-#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/rules_internal.h"
 #include "node/broker/standby_records.h"
@@ -169,7 +168,6 @@ void broker_vhost_set_status(struct broker *b, const char *name, const struct vh
                                .fields = &fields.base,
                                .mask = RECORD_FIELD(STATE_FIELD),
                                .how = v ? PUT_EXISTING : PUT_NEW,
-                               .feature = next->standby.len > 0 ? FEATURE_STANDBY : FEATURE_CLOSED_VHOSTS,
                                .version = record_version(b, &path)};
     if (changes_role) {
         edit.extend = change_role;

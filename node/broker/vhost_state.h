@@ -14,7 +14,7 @@ enum vhost_state {
     VHOST_CLOSED,      // The peer may serve it.
     VHOST_MOVING_IN,   // A cutover from the peer has begun. The peer's definitions count.
     VHOST_MOVING_OUT,  // A cutover to the peer has begun. The definitions here count.
-    // The rest belong to standbys (node/standby/README.md), and need FEATURE_STANDBY.
+    // The rest belong to standbys (node/standby/README.md).
     VHOST_STANDBY,      // It follows the peer.
     VHOST_PROMOTING,    // Its copies become ordinary queues.
     VHOST_SETTLING,     // A primary begins to hand over. It stops its clients and its links.

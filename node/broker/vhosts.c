@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Virtual hosts: their projection and changes to them.
-#include "node/base/feature.h"
 #include "node/base/history.h"
 #include "node/broker/link_records.h"
 #include "node/broker/placement/membership.h"
@@ -181,7 +180,7 @@ static void set_up_if_new(struct broker *b, struct meta_command *c, const struct
     if (is_new) {
         char *name = mem_strndup(vhost->names[1].ptr, vhost->names[1].len);
         vhost_set_up_bare(b, c, vhost);
-        defaults_put(b, c, name, NULL, broker_level(b));
+        defaults_put(b, c, name, NULL);
         free(name);
     }
 }
@@ -192,14 +191,13 @@ static void set_up_or_reconfigure(struct broker *b, struct meta_command *c, cons
     (is_new ? set_up_if_new : policies_extend_edit)(b, c, vhost, is_new);
 }
 
-void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description,
-                      uint32_t level)
+void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description)
 {
     Warren__VhostRecord r = WARREN__VHOST_RECORD__INIT;
     Warren__Limit limits[2];
     defaults_fill_limits(b, span_str(name), &r, limits);
     r.description = record_text(description);
-    r.default_compatibility = compatibility_recorded_default(b, level);
+    r.default_compatibility = b->config.compatibility;
     struct buf payload = {0};
     record_pack(&payload, &r.base);
     const struct meta_path path = path_vhost(span_str(name));
@@ -222,7 +220,7 @@ bool broker_vhost_check(const struct broker_vhost_info *info, struct buf *why)
 void vhost_record_edit(struct broker *b, struct record_edit edit, broker_done_fn *done, void *ctx)
 {
     Warren__VhostRecord initial = WARREN__VHOST_RECORD__INIT;
-    initial.default_compatibility = compatibility_recorded_default(b, broker_level(b));
+    initial.default_compatibility = b->config.compatibility;
     Warren__Limit default_limits[2];
     defaults_fill_limits(b, edit.path.names[1], &initial, default_limits);
     edit.initial = &initial.base;
@@ -260,13 +258,11 @@ void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, ui
     const bool sets_compatibility = (parts & VHOST_COMPATIBILITY) != 0;
     r.compatibility = sets_compatibility ? info->compatibility : 0;
     // The bit of each part is that of its field. No field has the number 0.
-    const struct record_edit edit = {
-        .path = path_vhost(span_str(info->name)),
-        .fields = &r.base,
-        .mask = parts | RECORD_FIELD(0),
-        .how = how,
-        .feature = sets_compatibility ? (uint8_t)compatibility_feature(info->compatibility) : FEATURE_VHOSTS,
-        .extend = sets_compatibility ? set_up_or_reconfigure : NULL};
+    const struct record_edit edit = {.path = path_vhost(span_str(info->name)),
+                                     .fields = &r.base,
+                                     .mask = parts | RECORD_FIELD(0),
+                                     .how = how,
+                                     .extend = sets_compatibility ? set_up_or_reconfigure : NULL};
     vhost_record_edit(b, edit, done, ctx);
 }
 
@@ -292,7 +288,6 @@ void broker_vhost_delete(struct broker *b, const char *name, broker_done_fn *don
 {
     const struct record_edit edit = {.path = path_vhost(span_str(name)),
                                      .how = PUT_EXISTING,
-                                     .feature = FEATURE_VHOSTS,
                                      .refusal = refuse_if_protected,
                                      .extend = abandon_links_if_passive};
     record_edit(b, &edit, done, ctx);

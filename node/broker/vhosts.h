@@ -33,7 +33,7 @@ enum {
     VHOST_PROTECTION = 1 << 4,
     VHOST_MAX_CONNECTIONS = 1 << 5,
     VHOST_MAX_QUEUES = 1 << 6,
-    VHOST_COMPATIBILITY = 1 << 7,  // It needs FEATURE_COMPATIBILITY.
+    VHOST_COMPATIBILITY = 1 << 7,
 };
 MUST_USE bool broker_vhost_check(const struct broker_vhost_info *info, struct buf *why);
 void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, uint32_t parts,

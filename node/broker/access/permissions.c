@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Permissions on vhosts and on the routing keys of topic exchanges. Both kinds have the same record.
-#include "node/base/feature.h"
 #include "node/broker/record.h"
 #include <ctype.h>
 #include <stdio.h>
@@ -239,7 +238,6 @@ static struct record_edit edit_of(const struct broker_permission *p, bool is_top
                                .needs = {path_user(user), path_vhost(vhost)}};
     if (is_topic) {
         edit.path = path_topic_permissions(vhost, user);
-        edit.feature = FEATURE_TOPIC_PERMISSIONS;
     }
     if (p->exchange) {
         edit.path.names[edit.path.depth++] = span_str(p->exchange);
@@ -258,11 +256,8 @@ void broker_permission_put(struct broker *b, const struct broker_permission *p, 
     const Warren__PermissionRecord r = record_of(p);
     struct record_edit edit = edit_of(p, p->exchange != NULL);
     edit.fields = &r.base;
-    if (p->exchange && p->exchange[0] != '\0') {
+    if (p->exchange && p->exchange[0] != '\0') {  // The default exchange has no record.
         edit.needs[2] = path_exchange(span_str(p->vhost), span_str(p->exchange));
-    } else if (p->exchange) {
-        // The default exchange has no record. Version 0.2 would mix up such permissions of different users.
-        edit.feature = FEATURE_DEFAULT_EXCHANGE_TOPICS;
     }
     record_edit(b, &edit, done, ctx);
 }

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Users: their projection, logging in, and changes to them.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
@@ -115,14 +114,10 @@ struct password_job *broker_password_start(struct broker *b, const struct passwo
     return b->config.passwords ? password_pool_start(b->config.passwords, b->config.worker, request) : NULL;
 }
 
-struct password_hash broker_configured_password(struct broker *b, const char *password, uint32_t level)
+struct password_hash broker_configured_password(struct broker *b, const char *password)
 {
     if (!password_is_slow(b->config.password_algorithm)) {
         return password_hash(b->config.password_algorithm, span_str(password));
-    }
-    if (!feature_is_enabled(FEATURE_PBKDF2_HASHES, level)) {
-        log_warning("%s at the cluster's level, so a default user gets a SHA-256 hash", feature_refusal(FEATURE_PBKDF2_HASHES));
-        return password_hash(PASSWORD_SHA256, span_str(password));
     }
     const struct password_hash *prepared = password_pool_prepared(b->config.passwords, password);
     assert(prepared);
@@ -196,7 +191,7 @@ void user_record_put(struct meta_command *c, uint64_t replaced_version, const st
 static void disown_when_deleted(struct broker *b, struct meta_command *c, const struct meta_path *path, bool is_new)
 {
     (void)is_new;
-    quota_delete_with_user(b, c, path->names[1]);
+    quota_delete_with_user(c, path->names[1]);
     vhost_parameters_disown(b, c, path->names[1]);
 }
 
@@ -228,13 +223,6 @@ void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_
     Warren__Limit limits[2];
     struct record_edit edit = {.path = path_user(span_str(u->name)), .fields = &r.base, .how = how, .fits = may_take_name, .extend = disown_when_created};
     edit.mask = fill_record(&r, limits, u, parts);
-    if (u->password.algorithm == PASSWORD_PBKDF2 && u->password.len > 0) {
-        edit.feature = FEATURE_PBKDF2_HASHES;
-    } else if (parts != USER_PASSWORD) {
-        edit.feature = FEATURE_USER_TAGS_AND_LIMITS;
-    } else if (u->password.algorithm != PASSWORD_SHA256) {
-        edit.feature = FEATURE_PASSWORD_HASHES;
-    }
     record_edit(b, &edit, done, ctx);
 }
 

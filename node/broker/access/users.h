@@ -35,8 +35,8 @@ const struct broker_user_info *broker_user_info(struct broker *b, struct span us
 enum password_algorithm broker_password_algorithm(const struct broker *b);
 // As password_pool_start, for this worker.
 struct password_job *broker_password_start(struct broker *b, const struct password_request *request);
-// The hash of a default user's password, for a cluster at this level.
-struct password_hash broker_configured_password(struct broker *b, const char *password, uint32_t level);
+// The hash of a default user's password.
+struct password_hash broker_configured_password(struct broker *b, const char *password);
 
 // Sets these parts of a user and leaves the others as they are.
 enum { USER_PASSWORD = 1, USER_TAGS = 2, USER_MAX_CONNECTIONS = 4, USER_MAX_CHANNELS = 8 };

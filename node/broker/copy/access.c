@@ -4,7 +4,6 @@
 // Users belong to the whole cluster, so whoever sets one's password gets all its access. A copy therefore has
 // no tag that reaches beyond its vhosts, and its record names the cluster that it came from. It follows that
 // cluster only while it can enter nothing here but standbys of that cluster.
-#include "node/base/feature.h"
 #include "node/broker/copy/parts.h"
 #include "node/broker/vhost_state.h"
 #include <stdlib.h>
@@ -162,9 +161,7 @@ static bool user_read(const struct copy_scope *s, struct span name, struct buf *
     if (!r) {
         return false;
     }
-    const bool tells_of_tag =
-        has_cluster_wide_tag(r) && feature_is_enabled(FEATURE_STANDBY_RECOVERY, broker_level(s->broker));
-    pack_user(r, span_str(tells_of_tag ? HAS_LOST_TAG : ""), value);
+    pack_user(r, span_str(has_cluster_wide_tag(r) ? HAS_LOST_TAG : ""), value);
     copy_free(r);
     return true;
 }
@@ -247,7 +244,7 @@ static void user_remove(struct copy_sink *s, struct span name)
     } else if (ownership == USER_OWN || ownership == USER_LEFT_OVER) {
         require_same_user(s, name);
         copy_record_remove(s, path_user(name));
-        quota_delete_with_user(s->scope.broker, &s->command, name);
+        quota_delete_with_user(&s->command, name);
         vhost_parameters_disown(s->scope.broker, &s->command, name);
     }
 }

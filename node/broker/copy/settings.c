@@ -99,8 +99,7 @@ void copy_note_promotion(struct broker *b, const char *vhost, int64_t now_ms, br
     const struct record_edit edit = {.path = path_vhost(span_str(vhost)),
                                      .fields = &r.base,
                                      .mask = RECORD_FIELD(PROMOTED_AT_FIELD),
-                                     .how = PUT_EXISTING,
-                                     .feature = FEATURE_STANDBY};
+                                     .how = PUT_EXISTING};
     record_edit(b, &edit, done, ctx);
 }
 

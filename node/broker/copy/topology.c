@@ -121,7 +121,7 @@ bool copy_has_exchange_of_type(const struct broker_vhost *v, const char *type)
 }
 
 // ---- queues: a QueueRecord with a type, arguments, `auto_delete`, and the queue's group as `copy_of` ----
-// One that was updated also has `update`, without a count. Only a standby with FEATURE_QUEUE_UPDATES gets it.
+// One that was updated also has `update`, without a count.
 
 static bool is_transient(const struct copy_scope *s, struct span queue)
 {

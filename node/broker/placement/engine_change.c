@@ -8,7 +8,6 @@
 #include "consensus/host/host_copy_progress.h"
 #include "consensus/host/host_pace.h"
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/retry.h"
@@ -270,9 +269,7 @@ static void run(struct task *t)
         task_end(t, RC_NOT_LEADER, "this node does not lead the queue");
         return;
     }
-    // An older node accepts x-consensus-engine as an unknown argument. It takes effect after the upgrade.
-    if (b->is_resetting || !feature_is_enabled(FEATURE_ENGINE_CHOICE, broker_level(b)) ||
-        broker_queue_recovering_on(b, &q->pub) != 0) {
+    if (b->is_resetting || broker_queue_recovering_on(b, &q->pub) != 0) {
         answer(t, RC_BUSY, "the queue cannot be changed yet");
         schedule(t, PACE_RETRY);
         return;

@@ -418,7 +418,7 @@ static enum step step_move(struct change *c, struct group *g, const struct conse
 {
     struct broker *b = c->broker;
     const struct queue *q = c->queue;
-    const struct replica_move move = repair_move_of(b, q);
+    const struct replica_move move = queue_plan_of(q).move;
     const int from = queue_place_of_node(q, move.from), to = queue_place_of_node(q, move.to);
     if (move.to != 0 && (to < 0 ? !is_up(b, move.to) : !is_in_service(b, q, (uint32_t)to))) {
         return STEP_NOTHING;

@@ -2,7 +2,6 @@
 // A member that does not vote yet is recorded as joining, which is how listings and the checks before
 // stopping or forgetting a node recognize it.
 #include "node/broker/placement/queue_grant.h"
-#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/op.h"
 #include "node/broker/placement/membership.h"
@@ -62,8 +61,6 @@ void broker_queue_grant(struct broker *b, const struct queue_record *record, bro
         d.members[i].is_joining = d.members[i].is_filling = !target->members[i].is_voter;
         d.is_announcing |= d.members[i].replica_id == 0;
     }
-    if (feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(b))) {
-        keep_vacant_places(b, q, target, &d);
-    }
+    keep_vacant_places(b, q, target, &d);
     draft_submit(b, q, &d, done, ctx);
 }

@@ -5,7 +5,6 @@
 // Everything that was begun is in the records, so the next leader of the metadata store only has to look at
 // all queues once. One node starts all repairs, which is what makes the limit on copies hold.
 #include "node/broker/placement/repair.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
@@ -285,22 +284,6 @@ void repair_nodes_changed(struct broker *b)
     }
 }
 
-// Without FEATURE_REPLICA_MOVES no move can be written, so each leader fills its queue's vacant places
-// itself.
-struct replica_move repair_move_of(struct broker *b, const struct queue *q)
-{
-    struct replica_move move = queue_plan_of(q).move;
-    if (q->pub.vacant != 0 && !feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(b))) {
-        struct planner_cluster c;
-        struct planner_queue described;
-        planner_cluster_of_records(b, &c);
-        broker_planner_queue(b, &q->pub, &described);
-        move = planner_next(&c, &described, &move) == PLANNER_MOVE ? move : (struct replica_move){0};
-        free(c.nodes);
-    }
-    return move;
-}
-
 // ---- the turn ----
 
 bool broker_leads_metadata(struct broker *b)
@@ -312,11 +295,6 @@ bool broker_leads_metadata(struct broker *b)
     struct consensus_status s;
     group_status(g, &s);
     return s.role == ROLE_LEADER && s.is_ready;
-}
-
-static bool may_plan(struct broker *b)
-{
-    return broker_leads_metadata(b) && feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(b));
 }
 
 static void drop_tasks(struct repair *r)
@@ -406,7 +384,7 @@ static uint64_t next_turn(const struct repair *r)
 uint64_t repair_turn(struct broker *b, uint64_t now)
 {
     struct repair *r = b->repair;
-    if (r->is_planning != may_plan(b)) {
+    if (r->is_planning != broker_leads_metadata(b)) {
         r->is_planning = !r->is_planning;
         drop_tasks(r);
         repair_nodes_changed(b);

@@ -14,8 +14,6 @@ void repair_queue_changed(struct broker *b, struct queue *q, bool has_new_settin
 void repair_queue_gone(struct broker *b, const struct queue *q);
 // Adds the moves that are under way to the nodes' counts.
 void repair_count_copies(struct broker *b, struct planner_cluster *c);
-// The move that the queue's leader is to carry out.
-struct replica_move repair_move_of(struct broker *b, const struct queue *q);
 
 // replicas.c
 // As broker_planner_cluster, but without the moves that are under way.

@@ -38,8 +38,8 @@ uint32_t broker_wanted_voters(struct broker *b, const struct config *config, uin
 void broker_planner_queue(struct broker *b, const struct broker_queue *q, struct planner_queue *out);
 // The move that is under way; zeros if there is none.
 struct replica_move broker_replica_move_of(const struct broker_queue *q);
-// Writes a move into the record of a replicated queue, whose leader then carries it out. It needs
-// FEATURE_REPLICA_MOVES. RC_CONFLICT: the record has changed meanwhile.
+// Writes a move into the record of a replicated queue, whose leader then carries it out. RC_CONFLICT: the
+// record has changed meanwhile.
 void broker_replica_move(struct broker *b, const struct broker_queue *q, struct replica_move move,
                          broker_done_fn *done, void *ctx);
 
@@ -56,7 +56,7 @@ struct broker_recovery {
 MUST_USE enum rc broker_recovery_choose(struct broker *b, const struct broker_queue *q,
                                         const struct queue_survey *surveys, struct broker_recovery *out);
 // Makes the chosen replica the queue's only voter. The others follow it again, and are promoted once they
-// have caught up. It needs FEATURE_REPLICA_MOVES. RC_CONFLICT: the record has changed meanwhile.
+// have caught up. RC_CONFLICT: the record has changed meanwhile.
 void broker_queue_recover(struct broker *b, const struct broker_queue *q, const struct broker_recovery *how,
                           broker_done_fn *done, void *ctx);
 // Whether that replica is in the configuration with which the queue began.

@@ -42,11 +42,8 @@ uint8_t compatibility_of_version(const char *version)
     return span_starts_with(text, "3.") ? COMPATIBILITY_OLD : COMPATIBILITY_NEW;
 }
 
-const char *broker_announced_version(struct broker *b, uint32_t level)
+const char *broker_announced_version(struct broker *b)
 {
-    if (!feature_is_enabled(FEATURE_COMPATIBILITY_4_2, level)) {
-        return rabbitmq_version_at(level);
-    }
     // An earlier release has stored any value under this name.
     const char *chosen = json_string_value(broker_parameter_find(b, ANNOUNCED_VERSION_PARAMETER));
     if (chosen && announced_version_is_valid(span_str(chosen))) {

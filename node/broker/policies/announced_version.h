@@ -7,7 +7,7 @@
 #define ANNOUNCED_VERSION_PARAMETER "announced_version"
 
 // That global parameter, or else the release that warren.compatibility stands for. Thread: the broker's.
-const char *broker_announced_version(struct broker *b, uint32_t level);
+const char *broker_announced_version(struct broker *b);
 
 // Whether it has three numbers, as in "3.13.7", and a major version of 3 or 4.
 bool announced_version_is_valid(struct span version);

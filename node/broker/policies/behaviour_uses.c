@@ -4,7 +4,6 @@
 // Worker 0 keeps them in memory, and copies them to the metadata store so that they outlast a restart. Each
 // node writes only its own records, one at a time, and no client waits for that.
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/base/units.h"
@@ -187,8 +186,7 @@ static void save(struct broker_vhost *v, enum behaviour behaviour)
     const struct record_edit edit = {.path = path_in_vhost(s->vhost, own_leaf(v->broker, behaviour, &leaf)),
                                      .fields = &r.base,
                                      .how = PUT_ANY,
-                                     .needs = {path_vhost(s->vhost)},
-                                     .feature = FEATURE_COMPATIBILITY};
+                                     .needs = {path_vhost(s->vhost)}};
     v->unsaved_behaviours &= ~(1u << behaviour);
     v->broker->compatibility->is_saving = true;
     record_edit(v->broker, &edit, on_saved, s);

@@ -2,7 +2,6 @@
 // The settings of a queue must be the same on every node, and have a version that rises with each change. A
 // node's configuration gives neither. So the leader of the metadata store copies its warren.compatibility
 // into the record of each vhost that has no setting of its own, and queues follow the record.
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/base/retry.h"
@@ -58,11 +57,6 @@ const char *compatibility_name(uint8_t profile)
         return "4.2";
     }
     return profile == COMPATIBILITY_OLD ? "3" : "4";
-}
-
-enum feature compatibility_feature(uint8_t profile)
-{
-    return profile == COMPATIBILITY_4_2 ? FEATURE_COMPATIBILITY_4_2 : FEATURE_COMPATIBILITY;
 }
 
 static bool is_denied(const struct node_config *settings, const char *feature)
@@ -135,11 +129,7 @@ void compatibility_deinit(struct broker *b)
 uint8_t broker_compatibility(const struct broker *b, uint8_t own)
 {
     const uint8_t wanted = own == COMPATIBILITY_DEFAULT ? b->config.compatibility : own;
-    if (wanted == COMPATIBILITY_DEFAULT ||
-        !feature_is_enabled(compatibility_feature(wanted), broker_level(b))) {
-        return COMPATIBILITY_NEW;
-    }
-    return wanted;
+    return wanted == COMPATIBILITY_DEFAULT ? COMPATIBILITY_NEW : wanted;
 }
 
 uint8_t broker_vhost_compatibility(const struct broker_vhost *v)
@@ -207,12 +197,6 @@ struct span compatibility_queue_defaults(const struct broker_vhost *v)
     }
 }
 
-uint32_t compatibility_recorded_default(const struct broker *b, uint32_t level)
-{
-    const uint8_t wanted = b->config.compatibility;
-    return feature_is_enabled(compatibility_feature(wanted), level) ? wanted : 0;
-}
-
 static bool has_other_default(const struct broker *b, const Warren__VhostRecord *r)
 {
     return r->compatibility == COMPATIBILITY_DEFAULT && r->default_compatibility != b->config.compatibility;
@@ -242,28 +226,14 @@ static void on_written(void *ctx, const struct broker_result *r)
 static void write_default(struct broker *b, const struct broker_vhost *v)
 {
     Warren__VhostRecord r = WARREN__VHOST_RECORD__INIT;
-    r.default_compatibility = compatibility_recorded_default(b, broker_level(b));
+    r.default_compatibility = b->config.compatibility;
     const struct record_edit edit = {.path = path_vhost(span_str(v->name)),
                                      .fields = &r.base,
                                      .mask = RECORD_FIELD(DEFAULT_FIELD),
                                      .how = PUT_EXISTING,
-                                     .feature = (uint8_t)compatibility_feature(b->config.compatibility),
                                      .extend = policies_extend_edit};
     b->compatibility->writes++;
     record_edit(b, &edit, on_written, b);
-}
-
-static bool may_write(struct broker *b)
-{
-    if (feature_is_enabled(compatibility_feature(b->config.compatibility), broker_level(b))) {
-        return broker_leads_metadata(b);
-    }
-    if (b->is_loaded && !b->compatibility->has_warned) {
-        b->compatibility->has_warned = true;
-        log_warning("warren.compatibility = %s takes effect once the cluster's level has risen",
-                    compatibility_name(b->config.compatibility));
-    }
-    return false;
 }
 
 uint64_t compatibility_turn(struct broker *b, uint64_t now)
@@ -272,8 +242,8 @@ uint64_t compatibility_turn(struct broker *b, uint64_t now)
     if (c->writes > 0 || c->check_at == UINT64_MAX) {
         return UINT64_MAX;
     }
-    if (!may_write(b)) {
-        return UINT64_MAX;  // An election or a new level brings another turn.
+    if (!broker_leads_metadata(b)) {
+        return UINT64_MAX;  // An election brings another turn.
     }
     if (now < c->check_at) {
         return c->check_at;

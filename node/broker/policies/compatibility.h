@@ -3,7 +3,6 @@
 // table in behaviours.def turns that into ordinary settings, and other code asks for a behaviour and never
 // for the version. Thread: the broker's.
 #pragma once
-#include "node/base/feature.h"
 #include "node/broker/broker.h"
 
 struct node_config;
@@ -22,9 +21,8 @@ enum behaviour {
 void compatibility_configure(const struct node_config *settings, struct broker_config *out);
 
 const char *compatibility_name(uint8_t profile);  // "3", "4.2" or "4"
-enum feature compatibility_feature(uint8_t profile);
 
-// The profile of a vhost with this setting of its own. It is 4 while the cluster lacks the profile's feature.
+// The profile of a vhost with this setting of its own.
 uint8_t broker_compatibility(const struct broker *b, uint8_t own);
 uint8_t broker_vhost_compatibility(const struct broker_vhost *v);
 bool broker_denies_transient_queues(const struct broker *b);  // Those that are not exclusive.

@@ -10,7 +10,6 @@ struct compatibility {
     struct buf defaults_of_3, defaults_of_4_2;  // For queues, as a policy's definition.
     uint64_t check_at;  // When to look for records with another default than ours, or UINT64_MAX.
     uint32_t writes;    // Of such records, in flight.
-    bool has_warned;    // That the default waits for the cluster's level.
     uint64_t save_at;   // When to look for uses that are not in their record yet, or UINT64_MAX.
     bool is_saving;     // A write of such a record is in flight.
     uint64_t old_message_bytes_max;  // Under the behaviour large_messages.
@@ -22,8 +21,6 @@ void compatibility_deinit(struct broker *b);
 uint64_t compatibility_turn(struct broker *b, uint64_t now);
 // Before `next` replaces the vhost's record, which is NULL in a new vhost.
 void compatibility_told(struct broker_vhost *v, const Warren__VhostRecord *next);
-// The default_compatibility for a record that this node writes at this cluster level.
-uint32_t compatibility_recorded_default(const struct broker *b, uint32_t level);
 // The `defaults` of struct policy_sources. They depend on the records alone.
 struct span compatibility_queue_defaults(const struct broker_vhost *v);
 // Whether this is accepted from a client's connection, or with 0 from an operator. An import and a restore

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Global parameters (parameters.h).
 #include "node/broker/policies/parameters.h"
-#include "node/base/feature.h"
 #include "node/broker/policies/announced_version.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/record.h"
@@ -82,15 +81,11 @@ static void put(struct broker *b, const char *name, const json_t *value, enum br
         record_refuse(b, &why, done, ctx);
         return;
     }
-    const bool sets_version = value && strcmp(name, ANNOUNCED_VERSION_PARAMETER) == 0;
     char *json = value ? json_dumps(value, VALUE_FLAGS) : NULL;
     Warren__ParameterRecord r = WARREN__PARAMETER_RECORD__INIT;
     r.json = record_text(json);
-    const struct record_edit edit = {.path = path_parameter(span_str(name)),
-                                     .fields = value ? &r.base : NULL,
-                                     .how = how,
-                                     .feature = sets_version ? FEATURE_COMPATIBILITY_4_2
-                                                             : FEATURE_GLOBAL_PARAMETERS};
+    const struct record_edit edit = {
+        .path = path_parameter(span_str(name)), .fields = value ? &r.base : NULL, .how = how};
     record_edit(b, &edit, done, ctx);
     free(json);
 }

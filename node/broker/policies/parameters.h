@@ -42,7 +42,6 @@ void broker_vhost_parameter_each(struct broker_vhost *v, const char *component, 
                                  void *ctx);
 // Counts those of a component, or all if that is NULL.
 uint32_t broker_vhost_parameter_count(const struct broker_vhost *v, const char *component);
-// Needs FEATURE_LINK_PARAMETERS.
 void broker_vhost_parameter_put(struct broker *b, const char *vhost, const struct broker_parameter *p,
                                 broker_done_fn *done, void *ctx);
 void broker_vhost_parameter_delete(struct broker *b, const char *vhost, const char *component,

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Quotas: their projection, their checks and changes to them.
 #include "node/broker/policies/quotas.h"
-#include "node/base/feature.h"
 #include "node/base/map_cursor.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/rules_internal.h"
@@ -168,14 +167,6 @@ bool broker_quota_check(const struct broker_quota *q, struct buf *why)
                              UINT8_MAX, why);
 }
 
-bool broker_quotas_are_available(struct broker *b, struct buf *why)
-{
-    if (!feature_is_enabled(FEATURE_QUOTAS, broker_level(b))) {
-        broker_feature_explain(b, FEATURE_QUOTAS, why);
-    }
-    return feature_is_enabled(FEATURE_QUOTAS, broker_level(b));
-}
-
 // ---- changes ----
 
 // The result points into `storage`.
@@ -203,18 +194,16 @@ void quota_record_put(struct meta_command *c, const struct broker_quota *q)
 }
 
 // The projection is not asked whether there is one, because another node may just have set it.
-void quota_delete_with_user(struct broker *b, struct meta_command *c, struct span user)
+void quota_delete_with_user(struct meta_command *c, struct span user)
 {
-    if (feature_is_enabled(FEATURE_QUOTAS, broker_level(b))) {
-        const struct meta_path path = path_of(QUOTA_OF_USER, user);
-        meta_delete(c, &path, META_IF_ANY, 0);
-    }
+    const struct meta_path path = path_of(QUOTA_OF_USER, user);
+    meta_delete(c, &path, META_IF_ANY, 0);
 }
 
 void broker_quota_put(struct broker *b, const struct broker_quota *q, broker_done_fn *done, void *ctx)
 {
     struct buf why = {0};
-    if (!broker_quota_check(q, &why) || !broker_quotas_are_available(b, &why)) {
+    if (!broker_quota_check(q, &why)) {
         record_refuse(b, &why, done, ctx);
         return;
     }

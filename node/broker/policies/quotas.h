@@ -37,11 +37,6 @@ void broker_quota_each(struct broker *b, void (*each)(void *ctx, const struct br
 uint64_t broker_quotas_version(const struct broker *b);  // Rises when any quota is set or deleted.
 
 MUST_USE bool broker_quota_check(const struct broker_quota *q, struct buf *why);
-// Whether the cluster's level allows quotas.
-MUST_USE bool broker_quotas_are_available(struct broker *b, struct buf *why);
-// False if the configuration gives a new vhost of that name a quota or mirrors, and the level does not allow
-// it.
-MUST_USE bool broker_vhost_defaults_are_possible(struct broker *b, struct span vhost, struct buf *why);
 // Replaces the whole quota. A vhost must exist. A user need not, because it may be one of another back end.
 void broker_quota_put(struct broker *b, const struct broker_quota *q, broker_done_fn *done, void *ctx);
 // Succeeds if there is none.

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // The runtime parameters of a vhost that are stored as they were given (parameters.h).
-#include "node/base/feature.h"
 #include "node/broker/policies/parameters.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
@@ -163,8 +162,7 @@ void broker_vhost_parameter_put(struct broker *b, const char *vhost, const struc
     r.is_copied = p->is_copied;
     const struct record_edit edit = {.path = path_vhost_parameter(vhost, p->component, span_str(p->name)),
                                      .fields = &r.base,
-                                     .needs = {path_vhost(span_str(vhost))},
-                                     .feature = p->is_copied ? FEATURE_STANDBY : FEATURE_LINK_PARAMETERS};
+                                     .needs = {path_vhost(span_str(vhost))}};
     record_edit(b, &edit, done, ctx);
     free(json);
 }

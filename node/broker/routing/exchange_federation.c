@@ -2,7 +2,6 @@
 // The exchange type x-federation-upstream, which a downstream broker declares here: a fanout that drops the
 // messages that have crossed enough links, or have been at that downstream already.
 #include "node/broker/routing/exchange_federation.h"
-#include "node/base/feature.h"
 #include "node/broker/routing/exchange_type.h"
 
 static bool has_string(struct span table, const char *key, struct span wanted)
@@ -75,7 +74,5 @@ static void match(struct exchange *x, struct routing *r)
     }
 }
 
-const struct exchange_kind federation_upstream_exchange = {.name = "x-federation-upstream",
-                                                           .feature = FEATURE_FEDERATION_EXCHANGES,
-                                                           .check_arguments = check_arguments,
-                                                           .match = match};
+const struct exchange_kind federation_upstream_exchange = {
+    .name = "x-federation-upstream", .check_arguments = check_arguments, .match = match};

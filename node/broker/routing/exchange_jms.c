@@ -2,7 +2,6 @@
 // The exchange type x-jms-topic. A message follows each binding whose selector its headers satisfy.
 //
 // The index maps the address of each binding to its compiled selector.
-#include "node/base/feature.h"
 #include "node/broker/routing/exchange_type.h"
 #include "node/message/jms_selector.h"
 #include <stdlib.h>
@@ -79,7 +78,6 @@ static void match(struct exchange *x, struct routing *r)
 }
 
 const struct exchange_kind jms_topic_exchange = {.name = "x-jms-topic",
-                                                 .feature = FEATURE_JMS_EXCHANGES,
                                                  .check_binding = check_binding,
                                                  .add = add,
                                                  .remove = remove_binding,

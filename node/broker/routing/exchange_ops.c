@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// exchange.declare, exchange.delete, bind and unbind (data-plane §1.10): checks in RabbitMQ's order, one command each.
-#include "node/base/feature.h"
+// exchange.declare, exchange.delete, bind and unbind (data-plane §1.10): checks in RabbitMQ's order, one
+// command each.
 #include "node/base/reply_code.h"
 #include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/routing/binding_exists.h"
@@ -212,17 +212,10 @@ static void exchange_declare_again(struct op *op)
                   "exchange name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
         return;
     }
-    const bool is_delaying = span_equal(op->type, span_str(EXCHANGE_DELAYED_NAME));
-    enum feature feature = exchange_kind(type)->feature;
-    if (is_delaying && feature_level(feature) <= feature_level(FEATURE_DELAYED_EXCHANGES)) {
-        feature = FEATURE_DELAYED_EXCHANGES;
-    }
     if (!exchange_type_check_arguments(type, op->arguments, &why)) {
         op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s", SPAN_ARGS(why));
-    } else if (feature_is_enabled(feature, broker_level(op->broker))) {
+    } else {
         exchange_create_submit(op);
-    } else if (!op_fence_first(op)) {
-        op_refuse_until_upgraded(op, feature_refusal(feature));
     }
     buf_deinit(&why);
 }
@@ -242,8 +235,9 @@ void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct br
     exchange_declare_again(op);
 }
 
-// ---- auto-delete -------------------------------------------------------------------------------------------------
-// Only for exchanges whose record an earlier version made: the others go by themselves.
+// ---- auto-delete
+// ------------------------------------------------------------------------------------------------- Frozen:
+// this is only for exchanges whose record an early release made. The others go by themselves.
 
 static void idle_committed(struct op *op, const struct meta_result *r)
 {

@@ -9,7 +9,6 @@
 // The consistent hash is weighted rendezvous hashing: each destination scores the message, and the best score
 // wins. Adding or removing a destination moves only the messages that it wins.
 #include "node/base/decimal.h"
-#include "node/base/feature.h"
 #include "node/broker/op.h"
 #include "node/broker/routing/exchange_hold.h"
 #include "node/broker/routing/exchange_type.h"
@@ -330,23 +329,14 @@ static void local_random_match(struct exchange *x, struct routing *r)
 }
 
 const struct exchange_kind consistent_hash_exchange = {.name = "x-consistent-hash",
-                                                       .feature = FEATURE_HASH_AND_RANDOM_EXCHANGES,
                                                        .check_arguments = check_hash_arguments,
                                                        .check_binding = check_weight,
                                                        .add = forget_choices,
                                                        .remove = forget_choices,
                                                        .match = consistent_hash_match};
-const struct exchange_kind modulus_hash_exchange = {.name = "x-modulus-hash",
-                                                    .feature = FEATURE_HASH_AND_RANDOM_EXCHANGES,
-                                                    .add = forget_choices,
-                                                    .remove = forget_choices,
-                                                    .match = modulus_hash_match};
-const struct exchange_kind random_exchange = {.name = "x-random",
-                                              .feature = FEATURE_HASH_AND_RANDOM_EXCHANGES,
-                                              .add = forget_choices,
-                                              .remove = forget_choices,
-                                              .match = random_match};
-const struct exchange_kind local_random_exchange = {.name = "x-local-random",
-                                                    .feature = FEATURE_HASH_AND_RANDOM_EXCHANGES,
-                                                    .check_binding = check_local_binding,
-                                                    .match = local_random_match};
+const struct exchange_kind modulus_hash_exchange = {
+    .name = "x-modulus-hash", .add = forget_choices, .remove = forget_choices, .match = modulus_hash_match};
+const struct exchange_kind random_exchange = {
+    .name = "x-random", .add = forget_choices, .remove = forget_choices, .match = random_match};
+const struct exchange_kind local_random_exchange = {
+    .name = "x-local-random", .check_binding = check_local_binding, .match = local_random_match};

@@ -42,7 +42,6 @@ static inline bool routing_step(struct routing *r, uint32_t key)
 // All functions but `match` may be NULL. The checks return false and append RabbitMQ's explanation to `why`.
 struct exchange_kind {
     const char *name;
-    uint8_t feature;  // The enum feature that declaring it needs.
     bool (*check_arguments)(struct span arguments, struct buf *why);
     // `queue` is the type of the destination, or NULL if that is an exchange.
     bool (*check_binding)(struct span key, struct span arguments, const enum queue_type *queue,

@@ -5,7 +5,6 @@
 // is checked against the cluster as it will be by then. A max-queues that the document itself sets applies
 // only to queues that are declared later, because a limit can be set below what a vhost already has. The
 // configured limits of the whole cluster apply to every document, a backup's too.
-#include "node/base/feature.h"
 #include "node/base/map.h"
 #include "node/base/slice.h"
 #include "node/broker/placement/placement_tag.h"
@@ -154,8 +153,7 @@ static void note_user(void *ctx, const char *name)
 
 static bool check_new_vhost(struct plan *p, const char *name)
 {
-    if (!has_room(p, COUNTED_VHOSTS, 1) || !has_room(p, COUNTED_EXCHANGES, VHOST_FIRST_EXCHANGES) ||
-        !broker_vhost_defaults_are_possible(p->check.broker, span_str(name), &p->why)) {
+    if (!has_room(p, COUNTED_VHOSTS, 1) || !has_room(p, COUNTED_EXCHANGES, VHOST_FIRST_EXCHANGES)) {
         return false;
     }
     p->room[COUNTED_VHOSTS]--;

@@ -72,7 +72,7 @@ bool entry_put_quota(struct entry_put *put, json_t *entry)
             return false;
         }
     }
-    if (!broker_quota_check(&q, &put->why) || !broker_quotas_are_available(put->broker, &put->why)) {
+    if (!broker_quota_check(&q, &put->why)) {
         return false;
     }
     if (put->done) {

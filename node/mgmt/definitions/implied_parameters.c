@@ -51,8 +51,7 @@ static const char *find_obstacle(struct broker *b, const struct node_config *set
 static bool is_in_effect(struct broker *b, const char *name, const char *value)
 {
     if (strcmp(name, ANNOUNCED_VERSION_PARAMETER) == 0) {
-        return compatibility_of_version(broker_announced_version(b, broker_level(b))) ==
-               compatibility_of_version(value);
+        return compatibility_of_version(broker_announced_version(b)) == compatibility_of_version(value);
     }
     return span_equal(broker_cluster_name(b), span_str(value));
 }

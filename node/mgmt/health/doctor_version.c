@@ -38,7 +38,7 @@ void doctor_check_announced_version(struct doctor *d)
 {
     struct broker *b = d->request->mgmt->broker;
     if (d->group == 0) {
-        struct version_check c = {.doctor = d, .announced = broker_announced_version(b, broker_level(b))};
+        struct version_check c = {.doctor = d, .announced = broker_announced_version(b)};
         broker_vhost_each(b, check_vhost, &c);
     }
 }

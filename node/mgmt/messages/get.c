@@ -241,7 +241,7 @@ static const struct broker_queue *find_queue(struct mgmt_request *r, struct span
     }
     if (!q) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "no queue '%s'", escape_name(name).text);
-    } else if (broker_queue_refuses(b, q, 0, &refusal) || broker_queue_refuses_get(b, q, &refusal)) {
+    } else if (broker_queue_refuses(b, q, 0, &refusal) || broker_queue_refuses_get(q, &refusal)) {
         mgmt_fail(r, refusal.code == REPLY_NOT_FOUND ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
                   refusal.text);
     } else if (queue_type_traits(q->type)->is_log) {

@@ -113,7 +113,7 @@ static void get_found(struct operation *op, const struct broker_queue *q)
         return;
     }
     struct broker_result why;
-    if (broker_queue_refuses_get(channel_service(ch)->shared->broker, q, &why)) {
+    if (broker_queue_refuses_get(q, &why)) {
         channel_fail_result(ch, op->method, &why);
         return;
     }

@@ -44,8 +44,7 @@ static void put_server_properties(const struct amqp09_client *c, struct buf *b)
     table_put_text(b, "information", "Warren, licensed under the Apache License 2.0");
     table_put_text(b, "platform", "C17");
     table_put_text(b, "product", "RabbitMQ");  // Clients switch features on by this name.
-    table_put_text(b, "version",
-                   broker_announced_version(c->service->shared->broker, session_service_level(c->session.service)));
+    table_put_text(b, "version", broker_announced_version(c->service->shared->broker));
 }
 
 void handshake_begin(struct amqp09_client *c)

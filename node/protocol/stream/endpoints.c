@@ -3,7 +3,6 @@
 // byte and the text). Records are never deleted: one of a forgotten node is not looked up again, and a node
 // that returns under that name overwrites it.
 #include "node/protocol/stream/endpoints.h"
-#include "node/base/level.h"
 #include "node/base/map.h"
 #include "node/base/reader.h"
 #include "node/base/retry.h"
@@ -89,8 +88,7 @@ struct stream_endpoints *stream_endpoints_create(struct metastore *metastore, ui
 
 uint64_t stream_endpoints_next(const struct stream_endpoints *e)
 {
-    const bool is_due = e->worker == 0 && e->is_loaded && !e->is_stored && !e->is_writing &&
-                        metastore_level(e->metastore, e->worker) >= CLUSTER_LEVEL_FLOOR;
+    const bool is_due = e->worker == 0 && e->is_loaded && !e->is_stored && !e->is_writing;
     return is_due ? e->retry.at_ns : UINT64_MAX;
 }
 

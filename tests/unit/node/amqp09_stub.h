@@ -336,10 +336,10 @@ struct span broker_cluster_name(const struct broker *b)
     (void)b;
     return span_str("c");
 }
-const char *broker_announced_version(struct broker *b, uint32_t level)
+const char *broker_announced_version(struct broker *b)
 {
     (void)b;
-    return rabbitmq_version_at(level);
+    return RABBITMQ_VERSION;
 }
 uint64_t broker_access_version(const struct broker *b)
 {
@@ -607,9 +607,8 @@ uint32_t broker_queue_absent_node(struct broker *b, const struct broker_queue *q
     *incarnation = 0;
     return 0;
 }
-bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, struct broker_result *why)
+bool broker_queue_refuses_get(const struct broker_queue *q, struct broker_result *why)
 {
-    (void)b;
     *why = (struct broker_result){.rc = RC_CONFLICT, .code = 405, .text = "locked"};
     return q->is_single_active;
 }

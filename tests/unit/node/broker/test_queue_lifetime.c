@@ -205,27 +205,6 @@ END_TEST
 
 // ---- declaring ------------------------------------------------------------------------------------------
 
-START_TEST(a_classic_queue_is_refused_until_the_cluster_is_upgraded)
-{
-    const bool is_raised_meanwhile = _i;
-    world.level = CLUSTER_LEVEL_SECOND;
-    start();
-    declare((struct broker_queue_declare){.is_exclusive = true});
-    ck_assert_uint_eq(world.payload.len, 0);
-    world.level = is_raised_meanwhile ? CLUSTER_LEVEL_THIRD : CLUSTER_LEVEL_SECOND;
-    answer_write(RC_OK);
-    if (is_raised_meanwhile) {
-        ck_assert_uint_gt(world.payload.len, 0);
-        answer_write(RC_OK);
-        ck_assert_int_eq(result.rc, RC_OK);
-    } else {
-        ck_assert_uint_eq(result.code, 540);
-        ck_assert_ptr_nonnull(strstr(result.text, "queue type 'classic' is not available until every node"));
-    }
-    ck_assert_uint_eq(answers, 1);
-}
-END_TEST
-
 START_TEST(the_target_group_size_argument_adds_members)
 {
     struct buf arguments = {0};
@@ -297,7 +276,6 @@ int main(void)
     tcase_add_test(t, a_node_that_is_cut_off_deletes_nobody_elses_queue);
     tcase_add_test(t, a_deletion_is_not_repeated_once_the_node_is_back);
     tcase_add_test(t, a_durable_queue_is_deleted_when_its_node_is_forgotten);
-    tcase_add_loop_test(t, a_classic_queue_is_refused_until_the_cluster_is_upgraded, 0, 2);
     tcase_add_test(t, the_target_group_size_argument_adds_members);
     tcase_add_test(t, changing_the_members_keeps_unknown_fields);
     return suite_run("queue_lifetime", t);
