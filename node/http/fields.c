@@ -1,7 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Gives a listing's columns the names and the nesting that the API has for them (http_route.fields).
-//
-// This happens on the node that was asked, so the rows of a node of an earlier release get the same form.
 #include "node/http/route.h"
 
 struct field {

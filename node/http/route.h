@@ -104,7 +104,7 @@ void route_one(struct http_request *r);   // The first such row, or 404.
 // A listing operation for all columns. A route without ":vhost" lists all vhosts.
 json_t *listing_operation(struct http_request *r, const char *verb);
 // Takes such an operation, and gives it back with conditions that are written like a route's `where`. They
-// spare the nodes the other rows. Older nodes ignore them, so pass the same to listing_objects.
+// spare the nodes the other rows. They may still send some, so pass the same to listing_objects.
 json_t *listing_where(struct http_request *r, json_t *operation, const char *where);
 // A listing_operation in the order that the query asks for.
 json_t *listing_sorted_operation(struct http_request *r, const char *verb);

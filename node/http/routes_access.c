@@ -162,27 +162,14 @@ static void put_vhost(struct http_request *r)
     http_ask(r, operation, on_vhost_put);
 }
 
-static void on_vhost_totals(struct http_request *r, json_t *answer)
+static void respond_with_vhost(struct http_request *r)
 {
-    json_t *totals = json_object_get(json_object_get(answer, "object"), "vhost_totals");
-    json_object_update(r->kept, json_object_get(totals, route_param(r, "name")));
     listing_respond(r, json_incref(r->kept));
-}
-
-// The row lacks the totals while the cluster may have nodes of version 0.2. The overview then adds up the
-// queues.
-static void add_vhost_totals(struct http_request *r)
-{
-    if (json_object_get(r->kept, "messages")) {
-        listing_respond(r, json_incref(r->kept));
-    } else {
-        http_ask(r, http_operation(r, "overview"), on_vhost_totals);
-    }
 }
 
 static void get_vhost(struct http_request *r)
 {
-    listing_find(r, add_vhost_totals);
+    listing_find(r, respond_with_vhost);
 }
 
 static void delete_next_user(struct http_request *r, json_t *answer)

@@ -156,7 +156,6 @@ static void add_attempts(json_t *attempts, const char *protocol, json_int_t good
                                     "auth_attempts_failed", bad, "auth_attempts_succeeded", good));
 }
 
-// A node of 0.2 knows no verb for this, but has the counters.
 static void on_metrics(struct http_request *r, json_t *answer)
 {
     if (http_fail_with(r, answer)) {

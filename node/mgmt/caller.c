@@ -3,7 +3,7 @@
 //
 // A request names a stored user and nothing more, so that each node applies the tags and permissions that it
 // knows at that moment. The principal of another back end travels in the request, because no node has a
-// record of it. Nodes of version 0.2 refuse such a caller as malformed.
+// record of it.
 //
 // If a back end is asked about the permissions, the list of grants is empty and the principal has what it
 // takes to ask. A node that does not use that back end allows nothing.
@@ -143,7 +143,7 @@ void request_limit_to_realm(struct mgmt_request *r, json_t *question)
     json_t *given = json_object_get(json_object_get(r->request, "caller"), "principal");
     if (!given) {
         json_object_set_new(question, "realm", json_string(auth_realm(request_principal(r))));
-    } else if (json_object_get(given, "realm")) {  // A node of version 0.3 does not send it.
+    } else {
         json_object_set(question, "realm", json_object_get(given, "realm"));
     }
 }

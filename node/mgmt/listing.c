@@ -284,59 +284,25 @@ static void finish(void *ctx)
     }
 }
 
-struct released_call {
-    struct listing_run *run;
-    uint32_t node_id;
-};
-
 static void note_missing(struct listing_run *l, uint32_t node_id)
 {
     json_array_append_new(l->missing, json_text(node_name_of(l->out.request->mgmt, node_id)));
 }
 
-static void on_released_rows(void *ctx, json_t *answer)
-{
-    struct released_call *call = ctx;
-    struct listing_run *l = call->run;
-    json_t *items = json_object_get(json_object_get(answer, "object"), "items");
-    const bool lacks_vhost = answer_exit(answer) == EXIT_DATAERR;
-    if (!items && !lacks_vhost) {
-        note_missing(l, call->node_id);
-    }
-    for (size_t i = 0; i < json_array_size(items); i++) {
-        json_t *item = json_array_get(items, i);
-        if (!json_object_get(item, "vhost")) {
-            json_object_set_new(item, "vhost", json_string("/"));  // The first release has no other.
-        }
-        mgmt_rows_add(&l->out, json_incref(item));
-    }
-    json_decref(answer);
-    free(call);
-    finish(l);
-}
-
 static void on_node_rows(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct listing_run *l = ctx;
-    struct mgmt_request *r = l->out.request;
     json_t *rows = json_object_get(answer, "rows");
     if (rows) {
         json_array_extend(l->out.rows, rows);
     } else if (json_object_get(answer, "stopped") && !l->listing->needs_stopped_nodes) {
         return;  // A node that does not run has no clients.
-    } else if (answer_exit(answer) != EXIT_USAGE) {
+    } else {
         note_missing(l, node_id);
-    } else if (l->listing->released_verb) {  // An older node. Without such a verb it has no such objects.
-        struct released_call *call = mem_alloc(sizeof(*call));
-        *call = (struct released_call){l, node_id};
-        l->waiting++;
-        mgmt_ask(r->mgmt, node_id,
-                 json_pack("{s:s, s:[], s:{}}", "verb", l->listing->released_verb, "args", "options"),
-                 request_node_timeout_ms(r), on_released_rows, call);
     }
 }
 
-// The conditions that let the nodes leave out rows. Up to 0.7.0 they send all, so the rows are filtered here.
+// The conditions that let the nodes leave out rows. The rows are filtered here all the same.
 static json_t *conditions_for_nodes(struct listing_run *l)
 {
     struct mgmt_request *r = l->out.request;
@@ -352,7 +318,7 @@ static json_t *conditions_for_nodes(struct listing_run *l)
     json_t *value;
     json_object_foreach(all, column, value)
     {
-        // The first releases cannot parse a request with a NUL in it.
+        // A condition with a NUL in it is only applied here.
         if (json_is_string(value) && strlen(json_string_value(value)) == json_string_length(value)) {
             json_object_set(conditions, column, value);
         }
@@ -464,7 +430,6 @@ void mgmt_listing_run(struct mgmt_request *r)
 struct local_rows {
     struct mgmt_rows out;
     const struct mgmt_listing *listing;
-    bool is_for_released_node;
 };
 
 static void visit_worker(void *ctx, uint32_t worker)
@@ -479,20 +444,6 @@ static bool visit_client(void *ctx)
     return client_walk_step(&((struct local_rows *)ctx)->out.clients);
 }
 
-static json_t *rows_as_objects(const struct mgmt_rows *out)
-{
-    json_t *items = json_array();
-    for (size_t i = 0; i < json_array_size(out->rows); i++) {
-        json_t *item = json_object();
-        for (size_t k = 0; k < json_array_size(out->columns); k++) {
-            json_object_set(item, json_string_value(json_array_get(out->columns, k)),
-                            json_array_get(json_array_get(out->rows, i), k));
-        }
-        json_array_append_new(items, item);
-    }
-    return items;
-}
-
 static void answer_local_rows(void *ctx)
 {
     struct local_rows *l = ctx;
@@ -500,8 +451,6 @@ static void answer_local_rows(void *ctx)
         mgmt_release(l->out.request->mgmt, l->out.rows);
         l->out.rows = NULL;
         mgmt_answer(l->out.request, free_memory_answer_refusal());
-    } else if (l->is_for_released_node) {
-        mgmt_object(l->out.request, json_pack("{s:o}", "items", rows_as_objects(&l->out)));
     } else {
         mgmt_answer(l->out.request, json_pack("{s:i, s:o}", "exit", EXIT_OK, "rows", l->out.rows));
         l->out.rows = NULL;
@@ -509,15 +458,6 @@ static void answer_local_rows(void *ctx)
     json_decref(l->out.columns);
     json_decref(l->out.rows);
     free(l);
-}
-
-static void collect(struct mgmt_request *r, const struct mgmt_op *op, json_t *columns,
-                    bool is_for_released_node)
-{
-    struct local_rows *l = mem_alloc(sizeof(*l));
-    *l = (struct local_rows){
-        {.request = r, .columns = columns, .rows = json_array()}, op->listing, is_for_released_node};
-    mgmt_walk_workers(r->mgmt, op->name, visit_worker, visit_client, answer_local_rows, l);
 }
 
 static void local_rows(struct mgmt_request *r)
@@ -528,26 +468,14 @@ static void local_rows(struct mgmt_request *r)
         mgmt_error(r, EXIT_USAGE, "there is no listing '%s'", request_arg(r, 0));
         return;
     }
-    collect(r, op, json_incref(columns), false);
-}
-
-// "local_connections" asks for all columns of "list_connections", and likewise the others.
-static void local_released_rows(struct mgmt_request *r)
-{
-    struct buf name = {0};
-    buf_printf(&name, "list_%s%c", r->op->name + strlen("local_"), '\0');
-    const struct mgmt_op *op = mgmt_op_find((const char *)name.ptr);
-    buf_deinit(&name);
-    json_t *all = json_pack("{s:s}", "columns", "*");
-    collect(r, op, mgmt_parse_columns(op, all), true);
-    json_decref(all);
+    struct local_rows *l = mem_alloc(sizeof(*l));
+    *l = (struct local_rows){{.request = r, .columns = json_incref(columns), .rows = json_array()},
+                             op->listing};
+    mgmt_walk_workers(r->mgmt, op->name, visit_worker, visit_client, answer_local_rows, l);
 }
 
 // These rows describe what runs on this node, so they need no current metadata.
 static const struct mgmt_op ops[] = {
     {.name = "local_rows", .run = local_rows, .usage = "VERB", .flags = MGMT_INTERNAL | MGMT_LOCAL},
-    {.name = "local_connections", .run = local_released_rows, .flags = MGMT_INTERNAL | MGMT_LOCAL},
-    {.name = "local_channels", .run = local_released_rows, .flags = MGMT_INTERNAL | MGMT_LOCAL},
-    {.name = "local_consumers", .run = local_released_rows, .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_listing_ops, NULL, ops);

@@ -39,8 +39,6 @@ struct mgmt_listing {
     // if the listing has no such column, those in vhosts where the user has permissions.
     // The function can read the "context" that an operation has put into its request.
     void (*worker_rows)(struct mgmt_rows *out);
-    // The verb with which nodes of the first release ask for and serve these worker rows, or NULL.
-    const char *released_verb;
     bool
         needs_stopped_nodes;  // The worker rows outlast a stop, so the result is incomplete without any node.
 };

@@ -111,7 +111,7 @@ static void forward(struct mgmt_request *r)
         run_here(r);
         return;
     }
-    // Nodes of the first release ignore the caller, so the permission is checked here as well.
+    // The permission is checked here as well, so that nothing is sent for a caller who lacks it.
     if (request_user(r).len > 0) {
         if (!op) {
             mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "unknown operation");
@@ -126,7 +126,7 @@ static void forward(struct mgmt_request *r)
     }
     const uint64_t ms = timeout_ms_of(r, op) + 2 * GRACE_MS;
     json_t *copy = json_copy(r->request), *document = json_object_get(copy, "document");
-    if (json_is_object(document)) {  // Older nodes read only the body.
+    if (json_is_object(document)) {  // Between nodes it travels as the body.
         struct buf text = {0};
         json_append(&text, document);
         json_object_set_new(copy, "body", json_stringn((const char *)text.ptr, text.len));

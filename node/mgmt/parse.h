@@ -5,7 +5,7 @@
 #include <jansson.h>
 
 // Whether an option may be given several times, so that all of its values count. It is then sent as a list of
-// texts, which releases up to 0.6.0 refuse.
+// texts.
 bool mgmt_option_combines(const char *name);
 enum { MGMT_OPTION_VALUES_MAX = 16 };
 

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Requests between nodes (FRAME_ADMIN and FRAME_ADMIN_REPLY).
 //
-// remote_out.h sends the frames. The asking node fetches a long answer in parts. Nodes of the first release
-// do not ask for parts and cannot receive more than one frame. A long answer is encoded and parsed on the
-// management thread.
+// remote_out.h sends the frames. The asking node fetches a long answer in parts. A long answer is encoded
+// and parsed on the management thread.
 //
 // A request that was passed on for a caller stops as a local one does, when that caller or its node has gone.
 #include "node/base/log.h"
@@ -24,7 +23,7 @@ enum {
     PART_TIMEOUT_MS = 5000,          // Each part that arrives buys the next one this much time.
     CALLER_CHECK_MS = 100,           // Other threads note that a caller has left, and wake nobody.
 };
-// Asking for the part at this offset says that the caller has left. Release 0.6.0 ignores it.
+// Asking for the part at this offset says that the caller has left.
 #define OFFSET_CALLER_LEFT UINT64_MAX
 
 struct remote {
@@ -62,7 +61,7 @@ static void send_request(struct mgmt *c, uint32_t node_id, const Warren__AdminHe
     remote_out_send(&c->remote->out, node_id, FRAME_ADMIN, h, text, false, host_now(c->config.host));
 }
 
-// Names and messages of clients may contain any byte. A node of the first release sends no newline.
+// Names and messages of clients may contain any byte.
 static size_t line_length(struct span text)
 {
     const uint8_t *end = text.len > 0 ? memchr(text.ptr, '\n', text.len) : NULL;
@@ -130,7 +129,7 @@ void remote_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t time
     } else {
         Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
         h.request = call->id;
-        h.accepts_parts = true;
+        h.accepts_parts = true;  // Only 0.8.0 reads it.
         call->deadline_ns = after_ms(c, timeout_ms);
         send_request(c, node_id, &h, &text);
     }
@@ -226,7 +225,6 @@ struct asker {
     struct mgmt *mgmt;
     uint32_t node_id;
     uint64_t id;
-    bool accepts_parts;
     const struct mgmt_op *op;      // While it runs. NULL for an unknown verb.
     _Atomic bool shared_has_left;  // As in mgmt_run_watched.
     json_t *answer;
@@ -249,11 +247,11 @@ static void send_answer(void *ctx)
     Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
     h.request = to->id;
     struct buf text = to->text;
-    if (text.len > (to->accepts_parts ? ANSWER_MAX_BYTES : REMOTE_FRAME_BYTES_MAX)) {
+    if (text.len > ANSWER_MAX_BYTES) {
         text.len = 0;
         buf_printf(&text, "{\"exit\":70,\"error\":\"the answer is too large to be sent between nodes\"}");
     }
-    remote_out_send(&c->remote->out, to->node_id, FRAME_ADMIN_REPLY, &h, &text, to->accepts_parts,
+    remote_out_send(&c->remote->out, to->node_id, FRAME_ADMIN_REPLY, &h, &text, true,
                     host_now(c->config.host));
     free(to);
 }
@@ -339,7 +337,7 @@ static void on_request(struct mgmt *c, uint32_t node_id, const Warren__AdminHead
         return;
     }
     struct asker *to = mem_alloc(sizeof(*to));
-    *to = (struct asker){.mgmt = c, .node_id = node_id, .id = h->request, .accepts_parts = h->accepts_parts};
+    *to = (struct asker){.mgmt = c, .node_id = node_id, .id = h->request};
     buf_span_bytes(&to->text, text);
     to->until_ns = after_ms(c, REMOTE_KEEP_MS);
     budget_charge(c->config.budget, BUDGET_MANAGEMENT, to->text.len);

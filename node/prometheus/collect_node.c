@@ -57,8 +57,8 @@ static void add_identity(struct scrape *s)
     buf_deinit(&id);
 
     t = &s->tables[TABLE_BUILD];
-    rows_label(t, "rabbitmq_version", span_str(node_facts_version(c)));
-    rows_label(t, "prometheus_plugin_version", span_str(node_facts_version(c)));
+    rows_label(t, "rabbitmq_version", span_str(RABBITMQ_VERSION));
+    rows_label(t, "prometheus_plugin_version", span_str(RABBITMQ_VERSION));
     rows_label(t, "product_name", span_str("Warren"));
     rows_label(t, "product_version", span_str(WARREN_VERSION));
     rows_add(t, &(uint64_t){1});

@@ -99,12 +99,11 @@ struct clearing {
     json_t *missing;
 };
 
-// A node that does not know the verb has no cache, and neither has one whose process has ended.
+// A node whose process has ended has no cache.
 static void on_node_cleared(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct clearing *c = ctx;
-    const int code = answer_exit(answer);
-    if (code != EXIT_OK && code != EXIT_USAGE && !json_object_get(answer, "stopped")) {
+    if (!answer_is_ok(answer) && !json_object_get(answer, "stopped")) {
         json_array_append_new(c->missing, json_text(node_name_of(c->request->mgmt, node_id)));
     }
 }

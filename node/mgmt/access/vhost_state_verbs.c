@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs that read and change whether a vhost is open (node/broker/vhost_state.h).
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/broker/standby_records.h"
@@ -33,19 +32,13 @@ static bool is_closed_by_hand(const struct standby_record *record)
 
 static void get_vhost_state(struct mgmt_request *r)
 {
-    if (!feature_is_enabled(FEATURE_CLOSED_VHOSTS, broker_level(r->mgmt->broker))) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s until every node runs this version of Warren",
-                  feature_refusal(FEATURE_CLOSED_VHOSTS));
-        return;
-    }
     struct standby_record record;
     standby_record_read(named_vhost(r), &record);
     const struct vhost_status s = record.status;
     mgmt_object(r, json_pack("{s:b, s:s, s:I, s:o, s:b, s:b, s:b}", "exists", named_vhost(r) != NULL, "state",
                              vhost_state_name(s.state), "epoch", (json_int_t)s.epoch, "notes",
                              json_text(s.notes), "has_other_site", has_other_site(&record),
-                             "is_closed_by_hand", is_closed_by_hand(&record), "keeps_returns",
-                             feature_is_enabled(FEATURE_ROOM_FOR_RETURNS, broker_level(r->mgmt->broker))));
+                             "is_closed_by_hand", is_closed_by_hand(&record), "keeps_returns", true));
     standby_record_deinit(&record);
 }
 

@@ -164,7 +164,7 @@ static void list_vhosts(struct mgmt_request *r)
     if (request_only(r, "name").ptr) {
         request_set_only(r, "vhost", request_only(r, "name"));
     }
-    if (wants_totals && vhost_totals_are_kept(r->mgmt)) {
+    if (wants_totals) {
         vhost_totals_collect(r, (const char *)request_only(r, "name").ptr, on_totals, r);
     } else {
         mgmt_listing_run(r);

@@ -395,15 +395,13 @@ static const struct mgmt_listing connections = {
         "recv_oct_details send_oct_details user_who_performed_action blocked_reason",
     .alias_column = "user_provided_name",
     .defaults = "user peer_host peer_port state",
-    .worker_rows = connection_rows,
-    .released_verb = "local_connections"};
+    .worker_rows = connection_rows};
 static const struct mgmt_listing channels = {
     .columns = "pid connection connection_details name number node user vhost state transactional confirm "
                "consumer_count messages_unacknowledged messages_uncommitted acks_uncommitted "
                "messages_unconfirmed prefetch_count message_stats idle_since user_who_performed_action",
     .defaults = "pid user consumer_count messages_unacknowledged",
-    .worker_rows = channel_rows,
-    .released_verb = "local_channels"};
+    .worker_rows = channel_rows};
 
 static const struct mgmt_op ops[] = {
     {.name = "list_connections",

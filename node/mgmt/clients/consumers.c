@@ -2,11 +2,8 @@
 // list_consumers.
 //
 // A consumer's channel knows everything about it except whether it is the active one of a single active
-// consumer queue, so the leaders of those queues are asked first. Nodes of the first release can only report
-// the consumers of the queues that they lead. Until the cluster is upgraded all nodes report that way, or
-// consumers would be listed twice or not at all.
+// consumer queue, so the leaders of those queues are asked first.
 #include "node/mgmt/clients/consumers.h"
-#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/units.h"
 #include "node/broker/queues.h"
@@ -113,36 +110,6 @@ static void add_channel_consumer(void *ctx, const struct consumer_info *i)
     mgmt_rows_add(out, row);
 }
 
-// ---- From the leaders ----
-
-struct led_queue {
-    struct mgmt_rows *out;
-    struct queue_service *queues;
-    struct span vhost, name;
-};
-
-static void add_led_consumer(void *ctx, const struct queue_consumer_info *i)
-{
-    struct led_queue *q = ctx;
-    json_t *arguments = request_is_http(q->out->request) ? json_object() : json_array();
-    if (i->priority != 0 && json_is_array(arguments)) {  // The queue keeps only the argument that it needs.
-        json_array_append_new(arguments, json_pack("[s, s, i]", "x-priority", "signedint", i->priority));
-    }
-    mgmt_rows_add(q->out,
-                  json_pack("{s:o, s:o, s:o, s:b, s:I, s:b, s:o, s:o}", "queue_name", json_span(q->name),
-                            "channel_pid", json_span(i->channel), "consumer_tag", json_span(i->tag),
-                            "ack_required", !i->is_no_ack, "prefetch_count", (json_int_t)i->prefetch,
-                            "active", i->is_active, "arguments", arguments, "vhost", json_span(q->vhost)));
-}
-
-static void add_led_queue(void *ctx, void *owner)
-{
-    struct led_queue *q = ctx;
-    broker_queue_describe(owner, &q->vhost, &q->name);
-    queue_replica_consumers(q->queues, ((const struct broker_queue *)owner)->target->group, add_led_consumer,
-                            q);
-}
-
 // Two columns have the queue's name: one for the HTTP API, and one for the commands.
 static struct span only_queue(struct mgmt_request *r)
 {
@@ -150,7 +117,7 @@ static struct span only_queue(struct mgmt_request *r)
     return name.ptr ? name : request_only(r, "queue_name");
 }
 
-static void visit_channel_consumers(struct mgmt_rows *out)
+static void consumer_rows(struct mgmt_rows *out)
 {
     struct mgmt_request *r = out->request;
     struct client_visitor visitor = {.consumer = add_channel_consumer};
@@ -163,17 +130,6 @@ static void visit_channel_consumers(struct mgmt_rows *out)
         visitor.only.queue = q ? q->name : queue;  // Only the start of the walk reads it.
     }
     mgmt_rows_visit_clients(out, &visitor);
-}
-
-static void consumer_rows(struct mgmt_rows *out)
-{
-    const struct mgmt_config *c = &out->request->mgmt->config;
-    if (!json_object_get(out->request->request, "context")) {
-        struct led_queue q = {.out = out, .queues = c->queues(c->ctx, out->worker)};
-        queue_leading_each(q.queues, UINT32_MAX, add_led_queue, &q);
-    } else {
-        visit_channel_consumers(out);
-    }
 }
 
 // ---- Which consumers are active ----
@@ -314,11 +270,6 @@ static void find_consumed_queues(struct mgmt_request *r, const char *column)
 
 static void list_consumers(struct mgmt_request *r)
 {
-    json_object_del(r->request, "context");
-    if (!feature_is_enabled(FEATURE_CONSUMER_LISTING, metastore_level(r->mgmt->metastore, 0))) {
-        mgmt_listing_run(r);
-        return;
-    }
     json_object_set_new(r->request, "context", json_object());
     const struct span vhost = request_only_vhost(r), queue = only_queue(r);
     if (vhost.ptr && queue.ptr) {
@@ -339,8 +290,7 @@ static const struct mgmt_listing consumers = {
     .columns = DEFAULTS " activity_status exclusive vhost queue channel_details consumer_timeout"
                         " messages_unacknowledged last_acknowledged_at stalled_ms user_provided_name",
     .defaults = DEFAULTS,
-    .worker_rows = consumer_rows,
-    .released_verb = "local_consumers"};
+    .worker_rows = consumer_rows};
 
 static const struct mgmt_op ops[] = {
     {.name = "list_consumers",

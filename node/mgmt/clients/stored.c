@@ -101,9 +101,7 @@ struct check {
 static void on_answer(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct check *c = ctx;
-    const int exit_code = answer_exit(answer);
-    const bool is_silent =
-        exit_code != EXIT_OK && exit_code != EXIT_USAGE && !json_is_true(json_object_get(answer, "stopped"));
+    const bool is_silent = !answer_is_ok(answer) && !json_is_true(json_object_get(answer, "stopped"));
     if (json_is_true(json_field_at(answer, span_str("object.is_storing"))) ||
         (is_silent && c->needs_answers)) {
         c->storing_node = node_id;

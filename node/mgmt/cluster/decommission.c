@@ -398,9 +398,6 @@ static void verb_decommission(struct mgmt_request *r)
     const char *name = request_arg(r, 0);
     const struct broker_node *node = broker_node_find(b, span_str(name));
     const bool is_cancel = request_flag(r, "cancel");
-    if (!request_may_move_replicas(r)) {
-        return;
-    }
     if (is_cancel && request_flag(r, "dry-run")) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "--cancel and --dry-run do not go together");
     } else if (node == NULL && !is_cancel && broker_node_has_left(b, span_str(name))) {

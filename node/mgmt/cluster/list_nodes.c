@@ -80,13 +80,7 @@ static void add_status(json_t *row, json_t *status, struct span name)
     if (!json_is_integer(json_object_get(row, "disk_free"))) {
         json_object_del(row, "disk_free");
     }
-    json_t *plugins = json_object_get(status, "active_plugins");
-    // A node of 0.2 does not say, and always runs these.
-    json_object_set_new(row, "enabled_plugins",
-                        plugins ? json_incref(plugins)
-                                : json_pack("[s, s, s, s, s]", "rabbitmq_consistent_hash_exchange",
-                                            "rabbitmq_management", "rabbitmq_prometheus",
-                                            "rabbitmq_random_exchange", "rabbitmq_stream"));
+    json_object_set(row, "enabled_plugins", json_object_get(status, "active_plugins"));
     json_object_set(row, "sockets_total", json_object_get(descriptors, "total_limit"));
     json_object_update_new(row, json_pack("{s:o, s:I, s:b, s:b, s:s, s:s, s:[]}", "os_pid",
                                           json_sprintf("%lld", (long long)number_or(status, "pid", 0)),
@@ -94,7 +88,7 @@ static void add_status(json_t *row, json_t *status, struct span name)
                                           has_alarm(status, name, "memory"), "disk_free_alarm",
                                           has_alarm(status, name, "disk"), "rates_mode", "basic",
                                           "erlang_full_version", "", "applications"));
-    // Version 0.2 does not measure these, and clients insist on them.
+    // Clients insist on these, also where the status lacks them.
     json_object_update_missing_new(row, json_pack("{s:i, s:i, s:i, s:[]}", "run_queue", 0, "proc_used", 0,
                                                   "proc_total", 0, "cluster_links"));
 }

@@ -243,9 +243,3 @@ void node_facts_add_parameters(struct mgmt *c, json_t *parameters)
         set_parameter(parameters, "internal_cluster_id", cluster_id(c->config.cluster_id));
     }
 }
-
-const char *node_facts_version(const struct mgmt *c)
-{
-    const uint32_t level = c->broker ? broker_level(c->broker) : 0;
-    return rabbitmq_version_at(max_u32(level, c->config.cluster->identity.level));
-}

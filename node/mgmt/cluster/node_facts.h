@@ -16,5 +16,3 @@ json_t *node_facts_cluster_tags(struct mgmt *c);
 json_t *node_facts_tags_or_array(json_t *tags);
 // Adds the global parameters that RabbitMQ makes itself to an array of {name, value}.
 void node_facts_add_parameters(struct mgmt *c, json_t *parameters);
-// The version of RabbitMQ that clients are told. It also works on a node that is not ready.
-const char *node_facts_version(const struct mgmt *c);

@@ -29,8 +29,7 @@ struct overview {
     json_int_t queues, exchanges, consumers;
     json_int_t uncounted;  // Queues without a leader, whose messages and consumers are in no total.
     uint32_t waiting;
-    bool has_vhosts;  // The vhosts keep their own totals.
-    bool is_summed;   // They do, and the caller has not asked for each one's. All then count as one vhost.
+    bool is_summed;  // The caller has not asked for the totals of each vhost. All then count as one.
 };
 
 static void finish(void *ctx)
@@ -70,18 +69,6 @@ static void add_exchange(void *ctx, const struct broker_exchange *x)
     ((struct overview *)ctx)->exchanges++;
 }
 
-// Only while vhosts keep no totals of their own.
-static json_t *flows_of(const uint64_t *sums)
-{
-    double rates[METRICS_FLOW];
-    for (size_t i = 0; i < METRICS_FLOW; i++) {
-        rates[i] = (double)sums[STAT_FLOW_RATE + i] / 1000;
-    }
-    json_t *stats = json_object();
-    details_set_all(stats, &history_message_fields, METRICS_FLOW, sums + STAT_FLOW, rates);
-    return stats;
-}
-
 // The counts of a vhost come from its queues, so that they agree with uncounted_queues.
 static void add_rates(const struct overview *o, json_t *kept, json_t *totals)
 {
@@ -92,7 +79,7 @@ static void add_rates(const struct overview *o, json_t *kept, json_t *totals)
     }
     totals_add(json_object_get(o->object, "queue_totals"), totals);
     json_object_set_new(totals, "message_stats",
-                        kept ? json_deep_copy(json_object_get(kept, "message_stats")) : flows_of(o->sums));
+                        kept ? json_deep_copy(json_object_get(kept, "message_stats")) : json_object());
 }
 
 static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
@@ -149,7 +136,7 @@ static void on_walked(void *ctx)
 
 static void walk_when_collected(struct overview *o)
 {
-    if (!o->stats || (o->has_vhosts && !o->vhosts)) {
+    if (!o->stats || !o->vhosts) {
         return;
     }
     const struct broker_visitor visitor = {
@@ -282,8 +269,8 @@ static void overview(struct mgmt_request *r)
         "{s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:o, s:o, s:s, s:s, s:o, s:{}, s:{}, s:b, s:b, s:b, s:i, s:[], "
         "s:[], s:{}, s:{},"
         " s:{s:i, s:i, s:i}, s:{s:i, s:i}, s:{}}",
-        "management_version", node_facts_version(c), "product_name", "RabbitMQ", "product_version",
-        node_facts_version(c), "rabbitmq_version", node_facts_version(c), "warren_version", WARREN_VERSION,
+        "management_version", RABBITMQ_VERSION, "product_name", "RabbitMQ", "product_version",
+        RABBITMQ_VERSION, "rabbitmq_version", RABBITMQ_VERSION, "warren_version", WARREN_VERSION,
         "erlang_version", "", "erlang_full_version", "", "node", json_text(c->config.node_name),
         "cluster_name", json_span(broker_cluster_name(c->broker)), "default_queue_type",
         c->config.settings->default_queue_type, "rates_mode", "basic", "exchange_types",
@@ -308,14 +295,11 @@ static void overview(struct mgmt_request *r)
     json_object_set_new(o->object, "sample_retention_policies", history_retention_json());
     struct queue_stats_wanted wanted = {.mask = STAT(READY) | STAT(UNACKED) | STAT(CONSUMERS) |
                                                 STAT(DELAYED) | STAT(DEAD_LETTERS)};
-    o->has_vhosts = vhost_totals_are_kept(c);
-    o->is_summed = o->has_vhosts && !wants_vhost_totals(r);
+    o->is_summed = !wants_vhost_totals(r);
     if (o->is_summed) {
         vhost_totals_collect_sum(r, on_vhost_totals, o);
-    } else if (o->has_vhosts) {
-        vhost_totals_collect(r, NULL, on_vhost_totals, o);
     } else {
-        wanted.mask |= STAT_FLOWS;
+        vhost_totals_collect(r, NULL, on_vhost_totals, o);
     }
     queue_stats_collect(r, &wanted, on_queue_stats, o);
 }

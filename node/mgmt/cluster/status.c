@@ -172,8 +172,8 @@ static void answer_status(struct status *s)
     json_t *o = json_pack(
         "{s:o, s:s, s:i, s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:I, s:b, s:o, s:o, s:i}", "node",
         json_text(c->config.node_name), "os", "Linux", "pid", (int)getpid(), "product_name", "RabbitMQ",
-        "product_version", node_facts_version(c), "rabbitmq_version", node_facts_version(c), "platform",
-        "Warren", "warren_version", WARREN_VERSION, "erlang_version", "", "crypto_lib_version",
+        "product_version", RABBITMQ_VERSION, "rabbitmq_version", RABBITMQ_VERSION, "platform", "Warren",
+        "warren_version", WARREN_VERSION, "erlang_version", "", "crypto_lib_version",
         OpenSSL_version(OPENSSL_VERSION), "uptime", (json_int_t)uptime_s, "is_under_maintenance",
         c->config.is_draining(c->config.ctx), "data_directory", json_text(c->config.data_dir), "waiting_for",
         json_text(waiting ? waiting : ""), "processors", (int)measure_processors());
@@ -251,14 +251,11 @@ static void add_impaired_links(json_t *impaired, json_t *links)
 static void add_running_node(struct mgmt *c, json_t *o, const char *name, json_t *node)
 {
     const struct broker_node *n = broker_node_find(c->broker, span_str(name));
-    // The first release does not report its version.
     const char *version = json_string_value(json_object_get(node, "warren_version"));
     json_object_set_new(json_object_get(o, "versions"), name,
                         json_pack("{s:s, s:s, s:s, s:s}", "rabbitmq_name", "RabbitMQ", "rabbitmq_version",
-                                  node_facts_version(c), "erlang_version", "", "warren_version",
-                                  version ? version
-                                  : node  ? "0.1"
-                                          : "unknown"));
+                                  RABBITMQ_VERSION, "erlang_version", "", "warren_version",
+                                  version ? version : "unknown"));
     json_object_set_new(
         json_object_get(o, "maintenance_status"), name,
         json_string(n && n->is_draining ? "marked for maintenance" : "not under maintenance"));
@@ -274,7 +271,6 @@ static void answer_cluster_status(void *ctx)
     struct cluster_view view;
     cluster_view_get(c, &view);
     json_t *running = cluster_node_names(c, NODES_UP);
-    // The first release's warrenctl takes the first of the listeners to be the node that it asked.
     json_t *o = json_pack(
         "{s:o, s:o, s:o, s:o, s:o, s:{}, s:{}, s:{}, s:o, s:{}, s:{s:[]}, s:o, s:I}", "cluster_name",
         json_span(broker_cluster_name(c->broker)), "cluster_tags",
@@ -327,8 +323,8 @@ static void listeners(struct mgmt_request *r)
 
 static void server_version(struct mgmt_request *r)
 {
-    mgmt_object(r, json_pack("{s:s, s:s, s:s}", "result", "ok", "value", node_facts_version(r->mgmt),
-                             "warren_version", WARREN_VERSION));
+    mgmt_object(r, json_pack("{s:s, s:s, s:s}", "result", "ok", "value", RABBITMQ_VERSION, "warren_version",
+                             WARREN_VERSION));
 }
 
 static void log_location(struct mgmt_request *r)

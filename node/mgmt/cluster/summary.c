@@ -2,8 +2,7 @@
 // cluster_summary: what `warrenctl top` asks every second (docs/internals/management-protocol.md).
 //
 // Unlike status, it visits no queue except streams and those that are being copied, and it waits for another
-// node only briefly. A node's own report has the field names of status, so that an older node can be asked
-// for that instead.
+// node only briefly. A node's own report has the field names of status.
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
 #include "node/base/units.h"
@@ -142,11 +141,6 @@ struct summary {
     uint32_t waiting;
 };
 
-struct older_node {
-    struct summary *summary;
-    uint32_t node_id;
-};
-
 static void add_node(void *ctx, const struct broker_node *n)
 {
     struct summary *s = ctx;
@@ -203,27 +197,10 @@ static void keep(struct summary *s, json_t *by_name, uint32_t node_id, json_t *a
                         json_deep_copy(json_object_get(answer, "object")));
 }
 
-static void on_status(void *ctx, json_t *answer)
-{
-    struct older_node *older = ctx;
-    keep(older->summary, older->summary->reports, older->node_id, answer);
-    json_decref(answer);
-    finish(older->summary);
-    free(older);
-}
-
 static void on_report(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct summary *s = ctx;
-    if (answer_exit(answer) != EXIT_USAGE) {
-        keep(s, s->reports, node_id, answer);
-        return;
-    }
-    struct older_node *older = mem_alloc(sizeof(*older));
-    *older = (struct older_node){s, node_id};
-    s->waiting++;
-    mgmt_ask(s->request->mgmt, node_id, json_pack("{s:s, s:[], s:{}}", "verb", "status", "args", "options"),
-             NODE_TIMEOUT_MS, on_status, older);
+    keep(s, s->reports, node_id, answer);
 }
 
 static void on_totals(void *ctx, uint32_t node_id, json_t *answer)

@@ -18,7 +18,7 @@ struct doctor {
     struct cluster_view view;
     json_t *members;   // The names of all nodes, sorted.
     json_t *statuses;  // The answers to status, by node name.
-    json_t *facts;     // Those to local_health. A node of an earlier release has none, or fewer.
+    json_t *facts;     // Those to local_health.
     json_t *links;     // The rows that doctor_links_request has brought.
     json_t *relays;    // For each running node that this one cannot reach, the names of the nodes that can.
     struct silences silences;

@@ -447,8 +447,7 @@ static void report_absent(struct doctor *d, const char *node)
 
 static const char *version_of(struct doctor *d, const char *node)
 {
-    const char *version = text_at(json_object_get(d->statuses, node), "warren_version");
-    return *version ? version : "0.1";
+    return text_at(json_object_get(d->statuses, node), "warren_version");
 }
 
 static const char *newest_node(struct doctor *d)

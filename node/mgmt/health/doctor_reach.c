@@ -2,7 +2,7 @@
 // Which nodes reach which, and doctor's rules for the links between nodes.
 //
 // A node that does not answer may run all the same. So the nodes that have answered are then asked for their
-// cluster_status, which every release has, and which is newer than the wait for the missing answer.
+// cluster_status, which is newer than the wait for the missing answer.
 #include "node/base/mem.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/health/doctor.h"
@@ -80,7 +80,7 @@ void doctor_find_relays(struct doctor *d, void (*done)(struct doctor *d))
     }
 }
 
-// How many members a node hears, by its own account. 0 for a node of an earlier release.
+// How many members a node hears, by its own account.
 static size_t count_heard(struct doctor *d, const char *node)
 {
     json_t *peers = json_object_get(json_object_get(d->facts, node), "peers");

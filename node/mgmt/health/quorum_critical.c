@@ -290,7 +290,6 @@ static void finish(void *arg)
     end(c);
 }
 
-// A node of version 0.4 does not know the verb, and its queues pass.
 static void on_catch_ups(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct critical *c = ctx;

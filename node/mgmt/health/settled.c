@@ -5,7 +5,6 @@
 // asked until none finds any.
 #include "node/broker/settled.h"
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/retry.h"
 #include "node/base/units.h"
@@ -89,7 +88,6 @@ struct wait {
     struct mgmt_request *request;
     uint64_t deadline_ns;
     struct buf obstacle;  // The first of this round.
-    bool has_older_node;
     struct retry retry;
     struct mgmt_timer timer;
 };
@@ -102,7 +100,6 @@ static void on_node(void *ctx, uint32_t node_id, json_t *answer)
     struct mgmt *c = w->request->mgmt;
     const int status = answer_exit(answer);
     const char *error = json_string_value(json_object_get(answer, "error"));
-    w->has_older_node |= status == EXIT_USAGE;
     if (status != EXIT_OK && node_is_up(c, node_id) && w->obstacle.len == 0) {
         buf_printf(&w->obstacle, "on node %s, %s", node_name_of(c, node_id),
                    error ? error : "the check has failed");
@@ -114,10 +111,7 @@ static void on_round(void *ctx)
     struct wait *w = ctx;
     struct mgmt_request *r = w->request;
     const uint32_t pause_ms = retry_pause_ms(&w->retry, RETRY_FAILED);
-    if (w->has_older_node) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
-                  "await_settled is not available" FEATURE_UNTIL_UPGRADED);
-    } else if (w->obstacle.len == 0) {
+    if (w->obstacle.len == 0) {
         mgmt_ok(r, NULL);
     } else if (host_now(r->mgmt->config.host) + pause_ms * NS_PER_MS >= w->deadline_ns) {
         mgmt_fail(r, RC_TIMEOUT, EXIT_TEMPFAIL, "the cluster has not settled: %.*s", (int)w->obstacle.len,

@@ -344,9 +344,8 @@ static void answer_ok(void *ctx)
 static void on_node_reset(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct mgmt_request *r = ctx;
-    const int exit_code = answer_exit(answer);
-    // Neither a stopped node nor one of version 0.2 has any samples.
-    if (exit_code != EXIT_OK && exit_code != EXIT_USAGE && !json_object_get(answer, "stopped")) {
+    // A stopped node has no samples.
+    if (!answer_is_ok(answer) && !json_object_get(answer, "stopped")) {
         json_array_append_new(json_object_get(r->request, "context"),
                               json_text(node_name_of(r->mgmt, node_id)));
     }

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/history/vhost_totals.h"
 #include "metastore/metastore.h"
-#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/mgmt/history/collect.h"
 #include "node/mgmt/walk.h"
@@ -16,11 +15,6 @@ struct vhost_totals {
     vhost_totals_fn *done;
     void *ctx;
 };
-
-bool vhost_totals_are_kept(struct mgmt *c)
-{
-    return feature_is_enabled(FEATURE_VHOST_TOTALS, metastore_level(c->metastore, 0));
-}
 
 static uint64_t read_counter(json_t *object, const char *name, double *rate)
 {

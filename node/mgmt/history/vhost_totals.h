@@ -11,9 +11,6 @@
     "messages messages_details messages_ready messages_ready_details messages_unacknowledged "               \
     "messages_unacknowledged_details recv_oct recv_oct_details send_oct send_oct_details message_stats"
 
-// False while the cluster may have nodes of version 0.2, which keep no such totals.
-bool vhost_totals_are_kept(struct mgmt *c);
-
 // Takes `totals`, which maps each vhost's name to a JSON object with the VHOST_TOTALS_COLUMNS.
 typedef void vhost_totals_fn(void *ctx, json_t *totals);
 // Covers the vhosts that the caller may see, or of those only the one with the name `only`, unless that is

@@ -125,7 +125,6 @@ static bool check_kept_deletion(struct message_job *j)
     }
     j->spares_kept =
         !broker_allowed(r->mgmt->broker, caller, request_vhost(r), ACCESS_CONFIGURE, SUBJECT_QUEUE, name);
-    j->needs_current_leader = j->spares_kept && j->keeps_messages;
     return !j->spares_kept || !request_must_wait(r);
 }
 
@@ -134,11 +133,6 @@ static bool check_removal(struct message_change *c)
 {
     struct mgmt_request *r = c->job.request;
     if (!(is_deletion(c) ? check_kept_deletion(&c->job) : message_job_may_copy(&c->job))) {
-        return false;
-    }
-    if (!feature_is_enabled(FEATURE_MESSAGE_REMOVAL, broker_level(r->mgmt->broker))) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s until every node runs this version of Warren",
-                  feature_refusal(FEATURE_MESSAGE_REMOVAL));
         return false;
     }
     const bool is_redrive = !is_deletion(c) && !c->job.destination;

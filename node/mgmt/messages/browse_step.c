@@ -1,7 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The leader's share of the verbs that choose messages (message_job.h), and of unload_messages. Its verbs
-// all do the same. Releases up to 0.5.0 have only local_browse_step, and 0.6.0 lacks local_change_step and
-// local_tail_step.
+// The leader's share of the verbs that choose messages (message_job.h), and of unload_messages.
 //
 // A step works for about a second and answers with the id after which the next one continues, so the leader
 // keeps nothing between steps. It runs on the worker that owns the queue. A batch is read, copied to its
@@ -154,7 +152,6 @@ static json_t *result_of(struct step *s)
     put_number(result, "searched", s->searched);
     put_number(result, "matched", s->matched);
     put_number(result, "removed", removed_count(s));
-    put_number(result, "replayed", s->action == MESSAGES_REPLAY ? s->copied : 0);  // For a node of 0.6.0.
     put_number(result, "copied", s->copied);
     put_number(result, "repeated", s->repeated);
     put_number(result, "undecoded", s->undecoded);
@@ -175,10 +172,6 @@ static json_t *result_of(struct step *s)
     }
     if (has_field(s, "keeps_amqp10")) {
         json_object_set_new(result, "keeps_amqp10", json_true());
-    }
-    // A node of 0.6.0 does not know "full", and would ask again without a pause.
-    if (json_object_get(result, "full") && !has_field(s, "knows_room") && s->action != MESSAGES_PLAN_REPLAY) {
-        json_object_set(result, "failure", json_object_get(result, "full"));
     }
     if (s->log) {
         json_t *extent = json_object();
@@ -727,6 +720,7 @@ static void local_browse_step(struct mgmt_request *r)
 
 static const struct mgmt_op ops[] = {
     {.name = "local_browse_step", .run = local_browse_step, .usage = USAGE, .flags = MGMT_INTERNAL},
+    // 0.8.0 also asks by these names.
     {.name = "local_search_step", .run = local_browse_step, .usage = USAGE, .flags = MGMT_INTERNAL},
     {.name = "local_change_step", .run = local_browse_step, .usage = USAGE, .flags = MGMT_INTERNAL},
     {.name = "local_tail_step", .run = local_browse_step, .usage = USAGE, .flags = MGMT_INTERNAL},

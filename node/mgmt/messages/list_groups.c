@@ -211,7 +211,7 @@ static void list_message_groups(struct mgmt_request *r)
 {
     uint64_t limit;
     const struct broker_queue *q = read_limit(r, &limit) ? request_readable_queue(r) : NULL;
-    if (!q || !request_has_feature(r, FEATURE_MESSAGE_GROUPS)) {
+    if (!q) {
         return;
     }
     json_t *request = json_pack("{s:s, s:[o], s:{s:o}}", "verb", "local_message_groups", "args",

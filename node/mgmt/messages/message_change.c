@@ -314,10 +314,7 @@ static void next_step(void *arg);
 static void add_result(struct message_change *c, json_t *result)
 {
     const json_int_t removed = number_or(result, "removed", 0);
-    // A leader of 0.6.0 does not count the copies of a move, but removes only what has been confirmed.
-    const json_int_t copied = json_object_get(result, "copied") ? number_or(result, "copied", 0)
-                              : c->action == MESSAGES_MOVE      ? removed
-                                                                : number_or(result, "replayed", 0);
+    const json_int_t copied = number_or(result, "copied", 0);
     c->removed += removed;
     c->copied += copied;
     c->copied_bytes += number_or(result, "copied_bytes", 0);
@@ -413,6 +410,7 @@ static void on_step(struct message_job *j, json_t *error)
 
 static void send_step(struct message_change *c, uint64_t most, uint64_t most_bytes)
 {
+    // Without "knows_room", a leader of 0.8.0 reports a full target as a failure.
     json_t *fields = json_pack("{s:b, s:o*}", "knows_room", true, "planned", json_deep_copy(c->planned));
     if (most_bytes < INT64_MAX) {
         json_object_set_new(fields, "most_bytes", json_integer((json_int_t)most_bytes));

@@ -144,18 +144,6 @@ const struct broker_queue *request_readable_queue_or_stream(struct mgmt_request 
     return readable_queue(r, true);
 }
 
-bool request_has_feature(struct mgmt_request *r, enum feature feature)
-{
-    if (feature_is_enabled(feature, broker_level(r->mgmt->broker))) {
-        return true;
-    }
-    struct buf why = {0};
-    broker_feature_explain(r->mgmt->broker, feature, &why);
-    mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", SPAN_TEXT(why));
-    buf_deinit(&why);
-    return false;
-}
-
 static bool read_ids(struct message_filter *f, struct mgmt_request *r)
 {
     const char *text = request_option(r, "ids", NULL);
@@ -344,10 +332,7 @@ bool message_filter_fits(const struct message_filter *f, struct mgmt_request *r,
                   subject);
         return false;
     }
-    if (f->group) {
-        return request_has_feature(r, FEATURE_MESSAGE_GROUPS);
-    }
-    return is_log || f->states != KEPT || request_has_feature(r, FEATURE_KEPT_MESSAGES);
+    return true;
 }
 
 json_t *group_key_json(struct span key)

@@ -67,7 +67,7 @@ MUST_USE bool message_filter_init(struct message_filter *f, struct mgmt_request 
 // Lets ages count from the time at which an earlier request began.
 void message_filter_set_now(struct message_filter *f, struct mgmt_request *r, uint64_t now_ms);
 void message_filter_deinit(struct message_filter *f);
-// Whether the options apply to a stream or to a queue, at the cluster's level.
+// Whether the options apply to a stream or to a queue.
 MUST_USE bool message_filter_fits(const struct message_filter *f, struct mgmt_request *r, bool is_log);
 MUST_USE bool request_is_deliberate(struct mgmt_request *r);  // As message_filter_is_deliberate.
 
@@ -89,7 +89,6 @@ enum body_match message_filter_match(const struct message_filter *f, const struc
 // The quorum or classic queue that the first argument names, if the caller may read it.
 const struct broker_queue *request_readable_queue(struct mgmt_request *r);
 const struct broker_queue *request_readable_queue_or_stream(struct mgmt_request *r);
-MUST_USE bool request_has_feature(struct mgmt_request *r, enum feature feature);
 // Refuses what an HTTP route has found among its parameters and does not know, and a flag that is no boolean.
 MUST_USE bool request_has_known_parameters(struct mgmt_request *r);
 bool request_refuse_option(struct mgmt_request *r, const char *name, const char *expected);

@@ -98,9 +98,6 @@ static bool add_result(struct message_job *j, json_t *result)
     if (j->messages) {
         json_array_extend(j->messages, json_object_get(result, "messages"));
     }
-    if (j->messages && j->matched > 0 && !json_object_get(result, "shown_bytes")) {
-        j->shown_bytes = MESSAGE_PAGE_BYTES;  // An older leader does not say how large its page is.
-    }
     if (!j->extent) {
         j->extent = json_incref(json_object_get(result, "extent"));
     }
@@ -170,22 +167,6 @@ static json_t *step_options(const struct message_job *j, uint64_t most)
     return options;
 }
 
-// An older leader ignores an option that it does not know, and takes an unknown action for a deletion. It
-// does refuse an unknown verb.
-static const char *step_verb(const struct message_job *j)
-{
-    if (j->action == MESSAGES_TAIL) {
-        return "local_tail_step";
-    }
-    if (j->needs_current_leader) {
-        return "local_change_step";
-    }
-    const bool is_old_action =
-        j->action == MESSAGES_BROWSE || j->action == MESSAGES_DELETE || j->action == MESSAGES_MOVE;
-    const bool is_known = is_old_action && !j->is_log && !message_filter_is_new(j->request->request);
-    return is_known ? "local_browse_step" : "local_search_step";
-}
-
 // Takes `fields`, which may be NULL.
 static void step(struct message_job *j, uint64_t most, json_t *fields)
 {
@@ -197,7 +178,7 @@ static void step(struct message_job *j, uint64_t most, json_t *fields)
         return;
     }
     json_t *request =
-        json_pack("{s:s, s:[s, o, s*], s:o, s:O, s:b}", "verb", step_verb(j), "args",
+        json_pack("{s:s, s:[s, o, s*], s:o, s:O, s:b}", "verb", "local_browse_step", "args",
                   message_action_name(j->action), json_sprintf("%llu", (unsigned long long)j->target.group),
                   j->destination, "options", step_options(j, most), "queue", j->name, "is_log", j->is_log);
     json_object_update_new(request, fields);
@@ -358,8 +339,6 @@ bool message_job_may_copy(struct message_job *j)
     }
     const bool is_move = j->action == MESSAGES_MOVE || j->action == MESSAGES_PLAN_MOVE;
     if (!j->destination && (is_move || j->is_log)) {
-        // The targets of a redrive are known only to the leader.
-        j->needs_current_leader = is_move && !request_flag(r, "accept-loss");
         return true;
     }
     const struct broker_queue *q = j->destination
@@ -374,8 +353,6 @@ bool message_job_may_copy(struct message_job *j)
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the target is the queue that holds the messages");
         return false;
     }
-    const struct room room = mover_room_of(q);
     j->is_destination_log = queue_type_traits(q->type)->is_log;
-    j->needs_current_leader = room_can_lose(&room) && !request_flag(r, "accept-loss");
     return true;
 }

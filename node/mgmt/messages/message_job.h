@@ -27,7 +27,6 @@ struct message_job {
     bool has_kept;  // A step has seen kept messages. The default delivery limit keeps some without a policy.
     const char *destination;  // NULL for a redrive, and for a replay into the same queue.
     bool is_destination_log;
-    bool needs_current_leader;  // One of 0.6.0 would ignore a field of the step, and lose messages.
     bool spares_kept;           // A deletion by ids passes over kept messages.
     bool skips_copies;          // A replay passes over the copies that replays of this queue have made.
     uint64_t after, last;       // As the scan has them, so that they are one above a stream's offsets.

@@ -51,8 +51,7 @@ static json_t *answer_of(const struct message_change *c, struct buf *warning)
 static bool check(struct message_job *j)
 {
     struct mgmt_request *r = j->request;
-    if (!message_job_may_copy(j) || !request_has_feature(r, FEATURE_MESSAGE_ENCODINGS) ||
-        !request_is_deliberate(r)) {
+    if (!message_job_may_copy(j) || !request_is_deliberate(r)) {
         return false;
     }
     if (j->is_log && !j->destination) {

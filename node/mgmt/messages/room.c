@@ -61,12 +61,6 @@ bool room_needs_counts(const struct room *r)
     return r->limit != ROOM_UNLIMITED || r->expiry != ROOM_LASTING || r->forwards_expired;
 }
 
-bool room_can_lose(const struct room *r)
-{
-    return r->limit == ROOM_DROPS || r->limit == ROOM_TRUNCATES || r->forwards_expired ||
-           (r->expiry != ROOM_LASTING && r->lifetime_ms < ROOM_SHORT_LIFE_MS);
-}
-
 void room_measure(struct room *r, const struct queue_info *info)
 {
     r->count = info->ready + info->delayed + (r->counts_dead_letters ? info->dead_letters : 0);

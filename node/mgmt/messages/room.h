@@ -42,8 +42,6 @@ struct room room_of(const struct queue_settings *settings, const struct queue_ru
 void room_end_forwarding(struct room *r);
 // Whether the queue's counts matter. If not, every copy fits.
 bool room_needs_counts(const struct room *r);
-// Whether the queue could drop messages because of copies that are sent without a look at its counts.
-bool room_can_lose(const struct room *r);
 void room_measure(struct room *r, const struct queue_info *info);
 
 uint64_t room_size_of(const struct room *r, const struct queue_publish *copy);  // As the limit counts it.

@@ -356,7 +356,7 @@ static bool check_following(struct tail *t)
     if (start && request_option(r, "cursor", NULL)) {
         return refuse_together(r, start, "a cursor");
     }
-    return !t->is_following || t->job.is_log || request_has_feature(r, FEATURE_QUEUE_ACCOUNTS);
+    return true;
 }
 
 static void tail_messages(struct mgmt_request *r)

@@ -184,10 +184,8 @@ static void on_node(void *ctx, uint32_t node_id, json_t *answer)
     const char *name = node_name_of(round->request->mgmt, node_id);
     json_t *result = json_object_get(answer, "object");
     if (!result) {
-        const bool is_old = answer_exit(answer) == EXIT_USAGE;
         json_decref(round->failure);
-        round->failure = is_old ? json_string("it runs an older version of Warren")
-                                : json_incref(json_object_get(answer, "error"));
+        round->failure = json_incref(json_object_get(answer, "error"));
         json_object_set_new(round->nodes, name, json_pack("{s:O?}", "error", round->failure));
         return;
     }

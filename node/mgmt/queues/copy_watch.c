@@ -66,7 +66,7 @@ static void on_all_nodes(void *ctx)
     w->is_asking = false;
     if (!w->request) {
         destroy(w);
-    } else if (w->is_incomplete) {  // As with a node of 0.7.0. A part of the sum would mislead.
+    } else if (w->is_incomplete) {  // A part of the sum would mislead.
         w->bytes_left = 0;
         w->meter = (struct copy_meter){0};
     } else {

@@ -2,7 +2,6 @@
 // move_queue. The queue's leader owns the move (node/broker/placement/engine_change.c). This operation asks
 // it for the outcome "the queue is on that node" until that holds, so it can be interrupted and repeated at
 // any time.
-#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/retry.h"
 #include "node/broker/nodes.h"
@@ -81,9 +80,6 @@ static void verb_move_queue(struct mgmt_request *r)
     } else if (node->is_leaving) {
         mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "cannot move queue '%s': node %s is being decommissioned",
                   name, request_arg(r, 1));
-    } else if (!feature_is_enabled(FEATURE_QUEUE_MOVES, metastore_level(r->mgmt->metastore, 0))) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s" FEATURE_UNTIL_UPGRADED,
-                  feature_refusal(FEATURE_QUEUE_MOVES));
     } else if (broker_queue_refuses(r->mgmt->broker, q, 0, &down)) {
         mgmt_fail(r, RC_NOT_CONNECTED, EXIT_UNAVAILABLE, "cannot move queue '%s': %s", name, down.text);
     } else {

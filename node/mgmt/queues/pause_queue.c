@@ -6,7 +6,6 @@
 #include "node/mgmt/queues/pause_queue.h"
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/turn_watch.h"
 #include "node/base/units.h"
 #include "node/broker/policies/level_hold.h"
@@ -158,13 +157,6 @@ void request_pause_queue(struct mgmt_request *r, const struct broker_queue *q, u
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR,
                   "queue '%s' is a %s; only quorum and classic queues can be paused",
                   escape_name(q->name).text, queue_type_name(q->type));
-        return;
-    }
-    if (!feature_is_enabled(FEATURE_QUEUE_PAUSE, broker_level(r->mgmt->broker))) {
-        struct buf why = {0};
-        broker_feature_explain(r->mgmt->broker, FEATURE_QUEUE_PAUSE, &why);
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", (int)why.len, (const char *)why.ptr);
-        buf_deinit(&why);
         return;
     }
     struct queue_settings s;

@@ -2,7 +2,6 @@
 // A value is made only for the columns that were asked for. A function returns NULL for "no value", which is
 // also what all counts are while no leader answers.
 #include "node/mgmt/queues/queue_columns.h"
-#include "node/base/feature.h"
 #include "node/broker/nodes.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/policies/mirrors.h"
@@ -175,13 +174,10 @@ static json_t *delayed_retry(const struct queue_row *row, stat_set stats)
                               (long long)(s.retry_max_ms > 0 ? s.retry_max_ms : s.retry_min_ms));
 }
 
-// An argument that an older version has accepted has no effect until the rules are enabled.
 static struct queue_rules rules_in_force(const struct queue_row *row)
 {
     struct queue_rules rules = {0};
-    if (feature_is_enabled(FEATURE_QUEUE_RULES, broker_level(row->request->mgmt->broker))) {
-        broker_queue_rules(row->queue, &rules);
-    }
+    broker_queue_rules(row->queue, &rules);
     return rules;
 }
 

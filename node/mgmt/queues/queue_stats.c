@@ -458,9 +458,7 @@ static void on_node(void *ctx, uint32_t node_id, json_t *answer)
     struct queue_stats_table *t = ctx;
     json_t *object = json_object_get(answer, "object"), *text = json_object_get(object, "records");
     if (!json_is_string(text)) {
-        if (answer_exit(answer) != EXIT_USAGE) {  // Not merely an older node.
-            json_array_append_new(t->missing, json_text(node_name_of(t->request->mgmt, node_id)));
-        }
+        json_array_append_new(t->missing, json_text(node_name_of(t->request->mgmt, node_id)));
         return;
     }
     const size_t from = t->records.len;

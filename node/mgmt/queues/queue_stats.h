@@ -2,8 +2,7 @@
 // The numbers of all queues, collected with one request per node.
 //
 // A queue's leader knows its length and its drops. Every node knows what its own clients did with it. Queues
-// for which no node answers as leader are then asked one by one: streams, queues in an election, and those
-// led by a node of the first release.
+// for which no node answers as leader are then asked one by one: streams, and queues in an election.
 #pragma once
 #include "node/mgmt/operation.h"
 #include "node/queue/figures.h"

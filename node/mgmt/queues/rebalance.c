@@ -361,7 +361,7 @@ static void verb_rebalance(struct mgmt_request *r)
     } else {
         json_t *request = json_deep_copy(r->request);
         json_object_del(request, "node");
-        json_object_update_new(request, json_pack("{s:s, s:[s]}", "verb", "rebalance", "args", type));  // Older nodes know only this.
+        json_object_update_new(request, json_pack("{s:s, s:[s]}", "verb", "rebalance", "args", type));
         json_object_set_new(json_object_get(request, "options"), "forwarded", json_string("true"));
         mgmt_ask(c, s.leader_node, request, 120000, on_forwarded, r);
     }

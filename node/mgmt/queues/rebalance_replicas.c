@@ -261,9 +261,6 @@ static void on_chosen(void *ctx, bool ok)
 
 void rebalance_replicas(struct mgmt_request *r, const char *type)
 {
-    if (!request_may_move_replicas(r)) {
-        return;
-    }
     struct rebalancing *b = mem_alloc(sizeof(*b));
     *b = (struct rebalancing){.request = r, .type = type, .rows = json_array()};
     for (struct planner_cluster *c = b->clusters; c < b->clusters + queue_type_count(); c++) {

@@ -264,7 +264,7 @@ static void verb_recover_queue(struct mgmt_request *r)
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR,
                   "queue '%s' is not replicated, so there is no replica to recover it from",
                   request_arg(r, 0));
-    } else if (q != NULL && request_may_move_replicas(r)) {
+    } else if (q != NULL) {
         struct recovery *v = mem_alloc(sizeof(*v));
         *v = (struct recovery){.request = r, .group = q->target->group};
         check(v);

@@ -1,23 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/queues/replica_plan.h"
 #include "node/base/escape.h"
-#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
 
 enum { NAMED_MAX = 1000, RESULT_COLUMN = 5 };
-
-bool request_may_move_replicas(struct mgmt_request *r)
-{
-    const bool may = feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(r->mgmt->broker));
-    if (!may) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
-                  "%s is not available until every node of the cluster runs this version of Warren",
-                  r->op->name);
-    }
-    return may;
-}
 
 json_t *plan_columns(void)
 {

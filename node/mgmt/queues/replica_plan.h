@@ -4,9 +4,6 @@
 #include "node/broker/placement/replicas.h"
 #include "node/mgmt/operation.h"
 
-// Returns false after answering if some node runs a version that cannot move replicas.
-MUST_USE bool request_may_move_replicas(struct mgmt_request *r);
-
 // The columns vhost, name, type, from, to and result, and one row of them. Both are new references.
 json_t *plan_columns(void);
 json_t *plan_row(struct mgmt *c, struct span vhost, const struct broker_queue *q, struct replica_move move,

@@ -2,8 +2,7 @@
 // The records in which nodes exchange the figures of queues. Pure; any thread.
 //
 // A record is a sequence of varints: the group, a set of ids shifted left by one with the low bit set by a
-// leader, and one value for each id. Values of zero are left out. Since a record has only ids that were asked
-// for, a node before 0.5.0 never gets a set of more than 64 bits.
+// leader, and one value for each id. Values of zero are left out.
 #pragma once
 #include "node/queue/figures.h"
 

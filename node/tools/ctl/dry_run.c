@@ -21,7 +21,6 @@ struct run {
     json_t *plan;        // Rows as in plan_rows.h, or NULL.
     json_t *refusal;     // The answer with which the node has refused a value, or NULL.
     json_t *chosen;      // The node's plan for the chosen messages, or NULL.
-    bool is_node_older;  // It, or a queue's leader, did not know what it was asked last.
     const char *note;    // A sentence that follows the counts, or NULL.
 };
 
@@ -61,7 +60,6 @@ static json_t *ask_as(struct run *r, const char *verb, json_t *changes)
     const char *why =
         json_string_value(json_object_get(answer, json_object_get(answer, "error") ? "error" : "warning"));
     why = json_object_get(answer, "unreachable") || !why ? "the node cannot be reached" : why;
-    r->is_node_older = span_starts_with(span_str(why), "Command '") || strstr(why, "older version");
     // A plan makes the checks of its command, so an error that names a cause would also end that.
     const char *cause = text_at(answer, "cause");
     const bool is_verdict = mgmt_has_word("plan_delete_messages plan_move_messages plan_redrive", verb) &&
@@ -127,7 +125,7 @@ static json_t *in_named_vhost(const struct run *r)
     return json_pack("{s:s}", "vhost", first_arg(r));
 }
 
-// Of the named queue, or of the named vhost. An older node lacks the column, and keeps none.
+// Of the named queue, or of the named vhost.
 static json_int_t kept_count(const struct run *r, bool is_vhost)
 {
     struct run apart = {.target = r->target, .command = r->command, .counts = json_object()};
@@ -261,102 +259,16 @@ static void count_connections(struct run *r)
     }
 }
 
-// ---- Chosen messages, if the node or the queue's leader is of 0.6.0 or older and makes no plan ----
-
-static bool check_choice(struct run *r)
-{
-    const struct command *c = r->command;
-    return strcmp(c->verb, "redrive") == 0 || message_filter_is_deliberate(c->request) ||
-           give_up(r, json_string("a real run would fail: choose messages, or else say --all"));
-}
-
-static bool check_target(struct run *r)
-{
-    const char *target = command_arg(r->command, 1);
-    if (!target) {
-        return true;
-    }
-    json_t *answer = ask_as(r, "list_queues",
-                            json_pack("{s:[], s:[s], s:{s:s, s:b}}", "args", "columns", "name", "query",
-                                      "name", target, "exact", true));
-    if (!answer) {
-        return false;
-    }
-    const bool is_found = json_array_size(json_object_get(answer, "rows")) > 0;
-    json_decref(answer);
-    return (is_found && strcmp(target, first_arg(r)) != 0) ||
-           give_up(r, json_string("a real run would fail: the target must be another queue that exists"));
-}
-
-// browse has the same filters, but also shows messages in states that cannot be removed.
-static void count_messages(struct run *r)
-{
-    const char *limit = command_option(r->command, "limit");
-    uint64_t most = INT64_MAX;
-    if (limit && (!mgmt_parse_number(limit, INT64_MAX, &most) || most == 0)) {
-        give_up(r, json_string("a real run would fail: limit must be a positive whole number"));
-        return;
-    }
-    if (!check_choice(r) || !check_target(r)) {
-        return;
-    }
-    const char *states =
-        strcmp(r->command->verb, "delete_messages") == 0 ? "ready delayed kept" : "ready delayed";
-    json_int_t count = 0;
-    for (json_t *after = NULL;;) {
-        json_t *answer = ask_as(r, "browse",
-                                json_pack("{s:[s], s:{s:s, s:s, s:o*}}", "args", first_arg(r), "options",
-                                          "limit", "10000", "truncate", "0", "after", after));
-        if (!answer) {
-            return;
-        }
-        json_t *page = json_object_get(answer, "object"), *messages = json_object_get(page, "messages");
-        if (json_object_get(page, "end_offset")) {
-            give_up(r, json_sprintf("a real run would fail: '%s' is a stream", first_arg(r)));
-            json_decref(answer);
-            return;
-        }
-        for (size_t i = 0; i < json_array_size(messages) && count < (json_int_t)most; i++) {
-            const char *state = json_string_value(json_object_get(json_array_get(messages, i), "state"));
-            count += state && mgmt_has_word(states, state);
-        }
-        json_t *next = json_object_get(page, "next");
-        after = json_is_integer(next) && count < (json_int_t)most
-                    ? json_sprintf("%lld", (long long)json_integer_value(next))
-                    : NULL;
-        json_decref(answer);
-        if (!after) {
-            add(r, "messages", count);
-            return;
-        }
-    }
-}
-
-static void count_deletion(struct run *r)
-{
-    count_messages(r);
-    if (!r->warning && message_filter_spares_kept(r->command->request) && kept_count(r, false) > 0) {
-        r->warning = json_string(MESSAGES_KEPT_SPARED);
-    }
-}
-
 // ---- Chosen messages ----
 
 static void count_chosen(struct run *r)
 {
     json_t *verb = json_sprintf("plan_%s", r->command->verb);
     json_t *answer = ask_as(r, json_string_value(verb), json_object());
-    json_t *plan = json_object_get(answer, "object"), *planned = json_object_get(plan, "planned");
     if (answer) {
-        // A node of 0.6.0 plans only a replay, and does not look at the target.
-        add(r, "messages", json_integer_value(planned ? planned : json_object_get(plan, "matched")));
+        add(r, "messages", number_or(json_object_get(answer, "object"), "planned", 0));
         r->warning = json_incref(json_object_get(answer, "warning"));
         r->chosen = json_incref(answer);
-    } else if (r->is_node_older && strcmp(r->command->verb, "replay") != 0) {
-        json_decref(r->warning);
-        json_decref(r->refusal);
-        r->warning = r->refusal = NULL;
-        (strcmp(r->command->verb, "delete_messages") == 0 ? count_deletion : count_messages)(r);
     }
     json_decref(answer);
     json_decref(verb);
@@ -473,12 +385,6 @@ static void count_definitions(struct run *r)
         r, "plan_import",
         json_pack("{s:[], s:{s:s}, s:b}", "args", "options", "overwrite", "true", "lists_skipped", true));
     json_t *plan = json_object_get(answer, "object"), *document = json_object_get(plan, "document");
-    const bool has_effects = json_object_get(plan, "cuts") != NULL;  // A node before 0.5.0 also ignores -p.
-    if (answer && !has_effects && command_option(r->command, "vhost")) {
-        give_up(r, json_string("nothing was counted: that needs the definitions of a whole cluster"));
-        json_decref(answer);
-        return;
-    }
     for (void *it = json_object_iter(document); it; it = json_object_iter_next(document, it)) {
         if (json_is_array(json_object_iter_value(it))) {
             add(r, json_object_iter_key(it), (json_int_t)json_array_size(json_object_iter_value(it)));
@@ -489,7 +395,7 @@ static void count_definitions(struct run *r)
         const char *why = json_string_value(json_object_get(json_array_get(findings, i), "unsupported"));
         r->warning = why ? json_sprintf("a real run may fail: %s", why) : NULL;
     }
-    if (has_effects) {
+    if (answer) {
         list_plan(r, plan);
     }
     json_decref(answer);

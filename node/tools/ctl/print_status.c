@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The text form of status, cluster_status, memory_breakdown and other objects (print.h). Headings and line
-// shapes are those of rabbitmqctl, which scripts search for. A node of the first release sends fewer fields.
+// shapes are those of rabbitmqctl, which scripts search for.
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/config/node_name.h"
@@ -200,9 +200,6 @@ static void put_by_node(struct buf *out, const char *title, json_t *nodes, const
         for (size_t i = 0; i < (json_is_array(value) ? json_array_size(value) : 1); i++) {
             json_t *line = json_pack("{s:s, s:O}", "node", json_object_iter_key(it), "value", value);
             json_object_update(line, json_is_array(value) ? json_array_get(value, i) : value);
-            if (!json_object_get(line, "warren_version")) {
-                json_object_set_new(line, "warren_version", json_string("0.1"));
-            }
             put_line(out, format, line, keys);
             json_decref(line);
         }

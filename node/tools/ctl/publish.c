@@ -31,7 +31,6 @@ struct run {
     uint64_t copies;   // Of each body.
     struct buf batch;  // As the attachment of publish_messages.
     uint32_t batched;
-    bool is_node_old;  // It takes one message at a time.
     uint64_t confirmed, refused, unknown;
     uint64_t bytes;        // Of the bodies that were sent or batched.
     uint64_t total_bytes;  // Of all bodies, or 0 if that is not known.
@@ -166,42 +165,10 @@ static json_t *unroutable_error(struct run *r)
     return cli_error(EXIT_DATAERR, "there is no queue '%s'. --declare creates it.", key);
 }
 
-// Gives the answer in the form of publish_messages.
-static json_t *send_one(struct run *r)
-{
-    struct reader bodies = reader_of(buf_span(&r->batch));
-    json_t *message = json_copy(r->envelope);
-    json_object_set_new(message, "payload", json_base64(reader_str32(&bodies)));
-    json_object_set_new(message, "payload_encoding", json_string("base64"));
-    json_t *answer = ask(r, "publish_message", message, span_of(NULL, 0));
-    json_t *result = json_object_get(answer, "object");
-    const bool is_routed = json_is_true(json_object_get(result, "routed"));
-    json_object_update_new(result, json_pack("{s:i, s:i, s:i, s:i}", "sent", 1, "confirmed", is_routed,
-                                             "refused", 0, "unknown", 0));
-    return answer;
-}
-
-static json_t *send_batch(struct run *r)
-{
-    if (!r->is_node_old) {
-        json_t *answer = ask(r, "publish_messages", json_incref(r->envelope), buf_span(&r->batch));
-        if (answer_exit(answer) != EXIT_USAGE) {
-            return answer;
-        }
-        json_decref(answer);
-        r->is_node_old = true;
-    }
-    return send_one(r);
-}
-
 // Whether a request that has failed may still have published messages.
-static bool is_outcome_unknown(const struct run *r, json_t *failure)
+static bool is_outcome_unknown(json_t *failure)
 {
     const char *cause = json_string_value(json_object_get(failure, "cause"));
-    const char *error = json_string_value(json_object_get(failure, "error"));
-    if (r->is_node_old && error && strstr(error, "unavailable from this node")) {
-        return true;
-    }
     return json_object_get(failure, "disconnected") || json_object_get(failure, "unanswered") ||
            (cause && strcmp(cause, "timeout") == 0);
 }
@@ -211,7 +178,7 @@ static void count_answer(struct run *r, json_t *answer)
     json_t *result = json_object_get(answer, "object");
     const uint64_t before = r->confirmed;
     if (!result) {
-        r->unknown = !is_outcome_unknown(r, answer) ? 0 : r->is_node_old ? 1 : r->batched;
+        r->unknown = is_outcome_unknown(answer) ? r->batched : 0;
         r->failure = json_incref(answer);
         return;
     }
@@ -259,7 +226,7 @@ static void flush(struct run *r)
             progress_line_bytes(r->bytes, r->total_bytes, "%llu messages confirmed, %.0f MB",
                                 (unsigned long long)r->confirmed, (double)r->bytes / 1e6);
         }
-        json_t *answer = send_batch(r);
+        json_t *answer = ask(r, "publish_messages", json_incref(r->envelope), buf_span(&r->batch));
         interrupt_set_last_words(NULL);
         count_answer(r, answer);
         json_decref(answer);

@@ -141,13 +141,6 @@ static void warn_shortfalls(json_t *page)
 static json_t *ask(struct tail *t)
 {
     json_t *answer = target_ask(t->target, t->request, command_timeout_ms(t->command));
-    const char *error = json_string_value(json_object_get(answer, "error"));
-    const char *verb = json_string_value(json_object_get(t->request, "verb"));
-    if (answer_exit(answer) == EXIT_USAGE && error && strstr(error, verb)) {
-        json_decref(answer);
-        return cli_error(EXIT_UNAVAILABLE,
-                         "the node runs an older version of Warren, which has no tail. Use browse.");
-    }
     // An age must not move on while it follows.
     json_t *object = json_object_get(answer, "object");
     json_object_update_new(options_of(t), json_pack("{s:O*, s:O*}", "since", json_object_get(object, "since"),

@@ -116,10 +116,6 @@ json_t *top_run(struct target *t)
     struct gatherer *g = gather_create(t, interval_ms, &answer);
     progress_line_end_wait();
     progress_line_disable();  // It suits neither the screen nor the threads.
-    if (!g && strstr(text_at(answer, "error"), "'cluster_summary' not found")) {
-        json_decref(answer);
-        return cli_error(EXIT_UNAVAILABLE, "top must ask a node of Warren 0.8.0 or later; name one with -n");
-    }
     if (!g) {
         return answer;
     }
