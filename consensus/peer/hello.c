@@ -129,7 +129,9 @@ enum rc peer_proof_decode(struct span envelope, struct peer_proof *out)
         return RC_MALFORMED;
     }
     // A reason from a later version is a refusal all the same.
-    out->refusal = (uint32_t)m->refusal < REFUSED_COUNT ? (enum peer_refusal)m->refusal : REFUSED_DENIED;
+    const uint32_t why = (uint32_t)m->refusal;
+    const bool is_known = why < REFUSED_COUNT && why != REFUSED_CERTIFICATE && why != REFUSED_TLS;
+    out->refusal = is_known ? (enum peer_refusal)why : REFUSED_DENIED;
     out->has_mac = m->mac.len > 0;
     bool is_good = (!out->has_mac || pb_bytes(out->mac, PEER_MAC_BYTES, m->mac)) &&
                    pb_text(out->text, PEER_TEXT_MAX, m->text);

@@ -44,9 +44,11 @@ enum peer_refusal {
     REFUSED_LANE,
     REFUSED_FULL,
     REFUSED_DENIED,
-    REFUSED_COUNT,
+    REFUSED_FORGOTTEN,    // The peer's cluster has forgotten this node.
     REFUSED_CERTIFICATE,  // TLS has failed. It is never sent: on the wire, a wrong host name is REFUSED_NAME.
     REFUSED_TLS,          // The two nodes use TLS differently, or only one does. It is never sent either.
+    REFUSED_NO_PLACE,     // The peer's cluster has as many members as it can have.
+    REFUSED_COUNT,
 };
 
 struct peer_hello {

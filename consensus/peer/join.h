@@ -11,7 +11,7 @@ enum join_result {
     JOIN_OK = 0,
     JOIN_RETRY = 1,       // No leader or no majority now, or another change is under way: ask again.
     JOIN_NAME_TAKEN = 2,  // The name is a living member's (text).
-    JOIN_REFUSED = 3,     // For good (text).
+    JOIN_REFUSED = 3,     // The cluster has no place for another member (text).
 };
 
 enum { JOIN_META_MEMBERS_MAX = 64, JOIN_NODES_MAX = 256 };

@@ -274,6 +274,9 @@ enum peer_refusal peer_greet(struct peer *p, const struct peer_hello *hello, cha
 
 void peer_refused(struct peer *p, enum peer_refusal why, const char *text, bool is_by_peer)
 {
+    if (!is_by_peer && (why == REFUSED_FORGOTTEN || why == REFUSED_NO_PLACE)) {
+        why = REFUSED_DENIED;  // Those two say something about the node that records them.
+    }
     if (p->refusal == why && strcmp(p->refusal_text, text) == 0) {
         return;
     }

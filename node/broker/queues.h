@@ -116,7 +116,8 @@ uint64_t broker_queue_owner(const struct broker_queue *q, uint32_t *worker);
 // RC_NOT_LEADER: ask the leader (if this node led and was to leave, it hands over first). RC_BUSY: another
 // request concerns this queue. RC_INVALID: the last member.
 // RC_NOT_CONNECTED: the node is not up. RC_NO_QUORUM, RC_TIMEOUT: not done, as far as this node knows.
-// RC_NOT_FOUND, RC_TOO_LARGE. All with a text.
+// RC_DENIED: a removal was not tried, since it would leave no majority. RC_NOT_FOUND, RC_TOO_LARGE. All with
+// a text.
 enum broker_member_how { MEMBER_PROMOTABLE, MEMBER_VOTER, MEMBER_NON_VOTER };
 struct broker_member_change {
     uint64_t group;

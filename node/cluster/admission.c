@@ -227,7 +227,8 @@ bool admission_has_place(struct cluster *n, const char *name, char *refusal)
     if (broker_node_find(n->broker, span_str(name)) || admission_count_nodes(n) < LIMIT_MEMBERS) {
         return true;
     }
-    snprintf(refusal, PEER_TEXT_MAX + 1, ADMISSION_FULL ": it can have at most %d nodes, so there is no place for %.255s",
+    snprintf(refusal, PEER_TEXT_MAX + 1,
+             "the cluster is full: it can have at most %d nodes, so there is no place for %.255s",
              LIMIT_MEMBERS, name);
     return false;
 }

@@ -118,6 +118,8 @@ struct cluster {
     bool is_replacing;            // A member that lost its disk is being given new ids.
     char waiting[WAITING_BYTES];  // What the node waits for; empty: it is up.
     char waiting_logged[WAITING_BYTES];
+    // The cause of that wait, for doctor's advice. It is set after node_wait_for, which resets it.
+    enum { WAITS_FOR_OTHER, WAITS_FOR_DISK_SPACE, WAITS_FOR_PLACE } waiting_cause;
     void (*stop_requested)(void);  // Main thread's.
     _Atomic bool
         shared_restart;  // After having stopped the process starts itself again. Read by main, acquire.
@@ -193,9 +195,8 @@ bool level_has_older_peer(struct cluster *n);  // One that is connected, and may
 // admission.c (worker 0): a JOIN frame arrived.
 void admission_asked(struct cluster *n, const struct frame *f);
 uint32_t admission_count_nodes(struct cluster *n);  // These two are for a member.
-// If there is no place, `refusal` (PEER_TEXT_MAX + 1 bytes) says so, beginning with ADMISSION_FULL.
+// If there is no place, `refusal` (PEER_TEXT_MAX + 1 bytes) says so.
 bool admission_has_place(struct cluster *n, const char *name, char *refusal);
-#define ADMISSION_FULL "the cluster is full"
 
 // rejoin.c (worker 0, but for the first two)
 MUST_USE enum rc

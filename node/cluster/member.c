@@ -27,6 +27,7 @@ void node_wait_for(struct cluster *n, const char *format, ...)
     va_start(args, format);
     vsnprintf(n->waiting, sizeof(n->waiting), format, args);
     va_end(args);
+    n->waiting_cause = WAITS_FOR_OTHER;
     if (strcmp(n->waiting, n->waiting_logged) != 0 && n->waiting[0] != '\0') {
         log_notice("%s", n->waiting);
         n->hooks.waiting_changed(n->hooks.ctx, n->waiting);
@@ -182,6 +183,7 @@ static bool waits_for_host(struct cluster *n, enum rc rc)
 {
     if (rc == RC_NO_SPACE) {
         node_wait_for(n, "waiting for room on the disk, to become a member of the cluster");
+        n->waiting_cause = WAITS_FOR_DISK_SPACE;
     } else if (host_error_is_temporary(rc)) {
         node_wait_for(n, "waiting to become a member of the cluster: %s", rc_text(rc));
     }
@@ -296,6 +298,7 @@ static void on_join_reply(struct cluster *n, const struct frame *f)
             joined(n, &r);
         } else {
             node_wait_for(n, "%s did not let this node in: %s", n->via, r.text);
+            n->waiting_cause = r.result == JOIN_REFUSED ? WAITS_FOR_PLACE : WAITS_FOR_OTHER;
             ask_there(n, &r);
             if (r.result != JOIN_RETRY) {
                 n->join_retry.at_ns = now_ns() + retry_longest_ns(RETRY_FAILED);  // Only an operator can cure it.
@@ -436,7 +439,7 @@ enum peer_refusal member_admit(struct cluster *n, const struct peer_hello *h, ch
              "forgotten. Move its data directory away and start it again to take it in as a new node. "
              "`warren --rescue` saves the classic queues in that directory",
              h->name, n->config->node_name);
-    return REFUSED_DENIED;
+    return REFUSED_FORGOTTEN;
 }
 
 void member_start(struct cluster *n)

@@ -275,7 +275,8 @@ static void look_at_peer(void *ctx, const struct peer_info *p)
     g->is_final = p->refusal_kind == REFUSED_SECRET || p->refusal_kind == REFUSED_VERSION ||
                   p->refusal_kind == REFUSED_IDENTITY || p->refusal_kind == REFUSED_NAME ||
                   p->refusal_kind == REFUSED_DENIED || p->refusal_kind == REFUSED_CERTIFICATE ||
-                  p->refusal_kind == REFUSED_TLS;
+                  p->refusal_kind == REFUSED_TLS || p->refusal_kind == REFUSED_FORGOTTEN ||
+                  p->refusal_kind == REFUSED_NO_PLACE;
     g->is_alive = p->verdict == NODE_ALIVE;
     g->is_blank = p->hello && p->hello->is_blank;
     snprintf(g->refusal, sizeof(g->refusal), "%s", p->refusal ? p->refusal : "");
@@ -314,7 +315,7 @@ enum peer_refusal rejoin_admit(struct cluster *n, const struct peer_hello *h, ch
         return REFUSED_DENIED;
     }
     if (n->membership == MEMBERSHIP_MEMBER && n->broker && !admission_has_place(n, h->name, text)) {
-        return REFUSED_DENIED;  // Before it sets its data aside.
+        return REFUSED_NO_PLACE;  // Before it sets its data aside.
     }
     return REFUSED_NONE;
 }

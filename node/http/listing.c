@@ -3,6 +3,7 @@
 #include "node/mgmt/listing.h"
 #include "node/base/mem.h"
 #include "node/http/route.h"
+#include "node/mgmt/error_code.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/parse.h"
 #include <stdlib.h>
@@ -288,9 +289,8 @@ static void respond_page(struct http_request *r, json_t *answer, json_t *items)
 
 static void on_list(struct http_request *r, json_t *answer)
 {
-    const char *error = json_string_value(json_object_get(answer, "error"));
-    if (error && strcmp(error, "page_out_of_range") == 0) {
-        http_fail_as(r, 400, error, "Page out of range");
+    if (answer_code(answer) == ERROR_CODE_PAGE_OUT_OF_RANGE) {
+        http_fail_as(r, 400, "page_out_of_range", "Page out of range");
     } else if (!http_fail_with(r, answer)) {
         json_t *items = fields_objects(r->route->fields, listing_objects(r, answer, r->route->where));
         if (json_object_get(r->kept, "page")) {

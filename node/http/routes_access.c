@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for vhosts, users, permissions, limits, policies and parameters.
 #include "node/http/route.h"
+#include "node/mgmt/error_code.h"
+#include "node/mgmt/fields.h"
 #include "node/mgmt/history/vhost_totals.h"
 #include "node/mgmt/json.h"
 #include <stdlib.h>
@@ -263,9 +265,8 @@ static void list_some(struct http_request *r)
 
 static void on_vhost_deleted(struct http_request *r, json_t *answer)
 {
-    const char *error = json_string_value(json_object_get(answer, "error"));
-    if (error && strstr(error, "protected from deletion") && (r->user.roles & USER_ADMINISTRATOR)) {
-        http_fail(r, 412, "%s", error);
+    if (answer_code(answer) == ERROR_CODE_VHOST_PROTECTED && (r->user.roles & USER_ADMINISTRATOR)) {
+        http_fail(r, 412, "%s", text_at(answer, "error"));
     } else {
         route_changed(r, answer);
     }

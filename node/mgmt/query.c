@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/query.h"
+#include "node/mgmt/error_code.h"
+#include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
 #include "node/mgmt/sort_key.h"
@@ -78,7 +80,8 @@ bool mgmt_query_range(struct mgmt_query *q, struct mgmt_request *r, size_t *firs
     *first = q->page > 0 ? (q->page - 1) * q->page_size : 0;
     *end = q->page > 0 && *first + q->page_size < q->filtered ? *first + q->page_size : q->filtered;
     if (*first > 0 && *first >= q->filtered) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "page_out_of_range");
+        mgmt_answer(r, answer_with_code(error_answer(RC_INVALID, EXIT_DATAERR, "page_out_of_range"),
+                                        ERROR_CODE_PAGE_OUT_OF_RANGE));
         return false;
     }
     return true;

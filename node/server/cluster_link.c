@@ -58,6 +58,7 @@ static void open_metadata(void *ctx)
         retry_later(&n->cluster.open_retry, RETRY_FAILED, clock_mono_ns(env_system_clock()));
         node_wait_for(&n->cluster, rc == RC_NO_SPACE ? "waiting for room on the disk, for the metadata store"
                                                      : "waiting until the metadata store can be opened");
+        n->cluster.waiting_cause = rc == RC_NO_SPACE ? WAITS_FOR_DISK_SPACE : WAITS_FOR_OTHER;
         return;
     }
     if (rc != RC_OK) {

@@ -382,7 +382,7 @@ static enum step remove_place(struct change *c, struct group *g, const struct co
         return STEP_NOTHING;
     }
     if (in->is_voter && !can_remove(b, c->queue, s->config, m->replica_id)) {
-        change_answer(c, RC_NO_QUORUM, MEMBER_REMOVAL_REFUSED);
+        change_answer(c, RC_DENIED, "without it the members that are up would be no majority");
         return STEP_NOTHING;
     }
     if (m->node_id == b->config.node_id) {

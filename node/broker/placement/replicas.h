@@ -23,11 +23,6 @@ void broker_queue_replicas(struct broker *b, const struct broker_queue *q, struc
 bool broker_queue_survives_zone(struct broker *b, const struct broker_queue *q, struct span zone);
 bool broker_queue_is_on(const struct broker_queue *q, uint32_t node_id);
 
-// The text of broker_member_change's RC_NO_QUORUM when it has refused a removal without trying it. The
-// leaders of earlier releases say the same, and have no other way to tell it from a change that may still
-// happen.
-#define MEMBER_REMOVAL_REFUSED "without it the members that are up would be no majority"
-
 // ---- planning ----
 
 // Describes the cluster to the planner. The caller frees `out->nodes`.

@@ -4,8 +4,10 @@
 #include "node/broker/policies/compatibility.h"
 #include "node/broker/vhost_state.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/error_code.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/history/vhost_totals.h"
+#include "node/mgmt/internal.h"
 #include "node/mgmt/parse.h"
 
 // An entry for the vhost that the first argument names, with the fields that the options set.
@@ -72,7 +74,8 @@ static void disable_protection(struct mgmt_request *r)
 static void on_deleted(void *ctx, const struct broker_result *result)
 {
     if (result->rc == RC_DENIED) {
-        mgmt_fail(ctx, RC_CONFLICT, EXIT_DATAERR, "%s", result->text);
+        mgmt_answer(ctx, answer_with_code(error_answer(RC_CONFLICT, EXIT_DATAERR, result->text),
+                                          ERROR_CODE_VHOST_PROTECTED));
     } else {
         mgmt_broker_done(ctx, result);
     }

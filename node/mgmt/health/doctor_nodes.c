@@ -8,6 +8,7 @@
 #include "node/cluster/timekeeper.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/health/doctor.h"
+#include "node/mgmt/previous_texts.h"
 
 enum {
     MEMORY_WARNING_PERCENT = 80,
@@ -317,10 +318,11 @@ static void check_unused_data(struct doctor *d, const char *node, json_t *folder
 
 // ---- This node, while it does not serve ----
 
-static struct finding waiting_finding(struct doctor *d, const char *why, const struct peer_info *refuser)
+static struct finding waiting_finding(struct doctor *d, const struct peer_info *refuser)
 {
     const struct mgmt_config *c = &d->request->mgmt->config;
     struct finding f = {.severity = SEVERITY_CRITICAL, .check = CHECK_NODE_WAITING, .node = c->node_name};
+    const enum peer_refusal refusal = previous_texts_refusal(refuser, c->node_name);
     if (c->is_app_stopped) {
         f.command = json_string("warrenctl start_app");
     } else if (level_awaits_operator(c->cluster)) {
@@ -329,19 +331,19 @@ static struct finding waiting_finding(struct doctor *d, const char *why, const s
     } else if (level_of_older_data(c->cluster) != 0 && (!refuser->refusal || refuser->refusal_kind == REFUSED_VERSION)) {
         f.advice = "follow \"Upgrade from an older release\" in docs/operating/upgrading.md, then";
         f.inspect = json_string("warrenctl await_startup");
-    } else if (refuser->refusal && strstr(refuser->refusal, "was forgotten")) {
+    } else if (refusal == REFUSED_FORGOTTEN) {
         f.check = CHECK_NODE_FORGOTTEN;
         f.advice =
             "stop this node; to let it join as a new one, move its data directory away and start it. "
             "Keep that directory, which may have the only copy of its classic queues. To get them back with "
             "`warren --rescue`, see \"Rescue the queues of a data directory\" in the runbook";
-    } else if (strstr(why, ADMISSION_FULL)) {
+    } else if (refusal == REFUSED_NO_PLACE || c->cluster->waiting_cause == WAITS_FOR_PLACE) {
         f.check = CHECK_CANNOT_JOIN;
         f.advice = "stop this node, or decommission a member, whose place it then takes";
     } else if (refuser->refusal) {
         f.check = CHECK_CANNOT_JOIN;
         f.advice = refusal_advice(refuser->refusal_kind);
-    } else if (strstr(why, "waiting for room")) {
+    } else if (c->cluster->waiting_cause == WAITS_FOR_DISK_SPACE) {
         f.check = CHECK_DISK;
         f.advice = "free some space on the file system of its data directory, but delete nothing inside "
                    "that directory";
@@ -392,7 +394,7 @@ void doctor_check_waiting(struct doctor *d, const char *why)
 {
     struct mgmt *c = d->request->mgmt;
     const struct peer_info refuser = find_refuser(d);
-    struct finding f = waiting_finding(d, why, &refuser);
+    struct finding f = waiting_finding(d, &refuser);
     struct host_trouble passing;
     if (f.last_resort && (hears_a_member(d) || host_trouble_find_lasting(&passing))) {
         json_decref(f.last_resort);

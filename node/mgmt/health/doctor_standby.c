@@ -16,7 +16,7 @@ static void judge_promotion(json_t *row, struct finding *f)
 {
     const char *error = has_state(row, "promoted") ? text_at(row, "last_error") : "";
     f->severity = SEVERITY_WARNING;
-    if (strstr(error, "stays open")) {
+    if (has_state(row, "promoted") && flag_at(row, "is_open_on_both")) {
         f->severity = SEVERITY_CRITICAL;
         f->advice =
             "both sites take messages; run close_vhost on the former primary, and then recover_standby here";

@@ -4,6 +4,7 @@
 #include "node/base/decimal.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
+#include "node/mgmt/error_code.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/messages/message_page.h"
 #include "node/quota/quotas.h"
@@ -160,8 +161,9 @@ static void stop(struct message_change *c, int exit_code, const char *cause, con
     if (c->repeated > 0) {
         message_page_add_sentence(&text, "Continuing will repeat %lld of the copies.", c->repeated);
     }
-    mgmt_answer(c->job.request, json_pack("{s:i, s:o, s:s}", "exit", exit_code, "error",
-                                          json_span(buf_span(&text)), "cause", cause));
+    json_t *answer =
+        json_pack("{s:i, s:o, s:s}", "exit", exit_code, "error", json_span(buf_span(&text)), "cause", cause);
+    mgmt_answer(c->job.request, is_plan(c) ? answer : answer_with_code(answer, ERROR_CODE_CHANGE_STOPPED));
     buf_deinit(&text);
     message_change_destroy(c);
 }

@@ -68,6 +68,15 @@ static bool refuse_other_membership(struct mgmt_request *r, const struct broker_
     return false;
 }
 
+static void on_member_changed(void *request, enum rc rc, const char *text)
+{
+    if (rc == RC_DENIED) {
+        mgmt_refuse(request, text);
+    } else {
+        mgmt_queue_done(request, rc, text);
+    }
+}
+
 static void change_one(struct mgmt_request *r, bool is_removal)
 {
     struct broker_vhost *v = request_vhost(r);
@@ -108,7 +117,7 @@ static void change_one(struct mgmt_request *r, bool is_removal)
         if (what.how == MEMBER_VOTER) {  // Only then does the answer wait for the copy.
             request_watch_copy(r, q->target->group, what.node_id);
         }
-        mgmt_member_change(r->mgmt, q, &what, request_timeout_ms(r), mgmt_queue_done, r);
+        mgmt_member_change(r->mgmt, q, &what, request_timeout_ms(r), on_member_changed, r);
     }
 }
 

@@ -6,6 +6,7 @@
 // Only answers that another try could change are asked again: no leader here, busy, on its way. Asking twice
 // does no harm, since what is asked for is a state ("the node has a replica"), not a step.
 #include "node/base/mem.h"
+#include "node/mgmt/error_code.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include "node/mgmt/queues/queue_request.h"
 #include <stdio.h>
@@ -57,7 +58,11 @@ struct call {
 
 static enum rc result_of(json_t *answer)
 {
-    const char *result = json_string_value(json_object_get(json_object_get(answer, "object"), "result"));
+    const json_t *object = json_object_get(answer, "object");
+    if (answer_code(object) == ERROR_CODE_REMOVAL_REFUSED) {
+        return RC_DENIED;
+    }
+    const char *result = json_string_value(json_object_get(object, "result"));
     return result ? code_parse(result) : RC_NOT_LEADER;
 }
 
@@ -119,8 +124,10 @@ struct local_change {
 static void local_answer(void *arg)
 {
     struct local_change *l = arg;
-    mgmt_object(l->request, json_pack("{s:s, s:o, s:I}", "result", code_name(l->rc), "text", json_text(l->text), "leader",
-                                     (json_int_t)l->leader));
+    const bool is_refused = l->rc == RC_DENIED;
+    json_t *object = json_pack("{s:s, s:o, s:I}", "result", code_name(is_refused ? RC_NO_QUORUM : l->rc),
+                               "text", json_text(l->text), "leader", (json_int_t)l->leader);
+    mgmt_object(l->request, is_refused ? answer_with_code(object, ERROR_CODE_REMOVAL_REFUSED) : object);
     free(l);
 }
 

@@ -53,10 +53,6 @@ void mgmt_queue_done(void *ctx, enum rc rc, const char *text)
         mgmt_ok(ctx, NULL);
         return;
     }
-    if (rc == RC_NO_QUORUM && strcmp(text, MEMBER_REMOVAL_REFUSED) == 0) {
-        mgmt_refuse(ctx, text);
-        return;
-    }
     const int exit_code = rc == RC_NO_QUORUM || rc == RC_TIMEOUT ? EXIT_TEMPFAIL
                           : rc == RC_NOT_FOUND                   ? EXIT_DATAERR
                                                                  : EXIT_UNAVAILABLE;

@@ -6,8 +6,10 @@
 // go out a bounded number at a time; each is Raft's own, which refuses a target that is not level. Then the
 // nodes are asked again; what did not move is planned anew, a few rounds at most (law 4). The metadata
 // group's leader runs it, so there is one run at a time. Each queue type is spread and counted by itself.
-#include "node/base/mem.h"
 #include "consensus/host/host_slow.h"
+#include "node/base/mem.h"
+#include "node/mgmt/error_code.h"
+#include "node/mgmt/internal.h"
 #include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/rebalance_replicas.h"
 #include <stdio.h>
@@ -317,7 +319,8 @@ static void start(struct mgmt_request *r)
     struct mgmt *c = r->mgmt;
     const bool is_exclusive = !request_flag(r, "dry-run");
     if (c->is_rebalancing && is_exclusive) {
-        mgmt_error(r, EXIT_UNAVAILABLE, "rebalance_in_progress");
+        mgmt_answer(r, answer_with_code(error_answer(RC_OK, EXIT_UNAVAILABLE, "rebalance_in_progress"),
+                                        ERROR_CODE_REBALANCE_IN_PROGRESS));
         return;
     }
     struct rebalance *b = mem_zalloc(sizeof(*b));

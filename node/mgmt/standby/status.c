@@ -158,6 +158,8 @@ json_t *standby_status_row(struct mgmt *m, struct broker_vhost *v)
     const bool is_forced =
         is_primary ? r.followed.is_superseded : r.following.promotion == PROMOTION_IS(FORCED);
     json_object_set_new(row, "forced", json_boolean(is_forced));
+    // For doctor. A promotion that succeeds leaves a refusal only if the former primary would not close.
+    json_object_set_new(row, "is_open_on_both", json_boolean(view.is_over && r.following.refusal[0] != '\0'));
     if (r.status.state != VHOST_STANDBY && r.following.uris[0] != '\0') {
         warn_of_former_primary(row, v, &r.following);
     }

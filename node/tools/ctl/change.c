@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // delete_messages, move_messages, redrive and replay are asked for stepwise (message_change.h).
 // So they end when this program does, and it can always say how far they have come.
+#include "node/mgmt/error_code.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 #include "node/tools/ctl/interrupt.h"
@@ -20,7 +21,7 @@ static json_t *stopped_answer(json_t *paused, const char *why)
 static json_t *with_progress(json_t *error, json_t *paused)
 {
     const char *why = json_string_value(json_object_get(error, "error"));
-    if (!paused || !why || span_starts_with(span_str(why), "stopped after")) {
+    if (!paused || !why || answer_code(error) == ERROR_CODE_CHANGE_STOPPED) {
         return error;
     }
     const bool is_unknown = json_object_get(error, "outcome") != NULL;

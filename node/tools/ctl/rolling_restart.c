@@ -11,6 +11,7 @@
 #include "node/base/minmax.h"
 #include "node/base/retry.h"
 #include "node/broker/policies/level_hold.h"
+#include "node/mgmt/error_code.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/parse.h"
 #include "node/tools/ctl/interrupt.h"
@@ -156,7 +157,7 @@ static void run_verb(struct run *r, const char *verb, json_t *args)
     json_t *request = request_for(r, NULL, verb, args);
     json_t *answer = r->error ? NULL : ask(r, request, UINT64_MAX);
     // Another run may be spreading the leaders already.
-    if (answer && !answer_is_ok(answer) && !strstr(text_at(answer, "error"), "rebalance_in_progress")) {
+    if (answer && !answer_is_ok(answer) && answer_code(answer) != ERROR_CODE_REBALANCE_IN_PROGRESS) {
         r->error = cli_error(answer_exit(answer), "%s has failed: %s", verb, text_at(answer, "error"));
     }
     json_decref(answer);

@@ -273,7 +273,7 @@ START_TEST(a_removal_that_would_leave_no_majority_is_refused)
     world.is_down[C] = true;
     ask_for(true, B, MEMBER_PROMOTABLE);  // A and C would be left, and C is down.
     pass(50);
-    ck_assert_int_eq(answered, RC_NO_QUORUM);
+    ck_assert_int_eq(answered, RC_DENIED);
     MEMBERS(A, B, C);
     ask_for(true, C, MEMBER_PROMOTABLE);  // The one that is down may go.
     pass(100);
