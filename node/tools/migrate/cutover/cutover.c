@@ -10,6 +10,7 @@
 // An abort reopens the source even if some messages cannot return. They are the leftovers, as is whatever
 // RabbitMQ takes if something reopens it. The same command then fetches them while the vhost stays open.
 #include "node/tools/migrate/cutover/cutover.h"
+#include "node/base/version.h"
 #include "node/mgmt/fields.h"
 #include "node/tools/ctl/backup.h"
 #include "node/tools/ctl/interrupt.h"
@@ -46,6 +47,14 @@ void cutover_report(struct cutover *c, const char *kind, const char *action, con
 
 // ---- Warren's state ----
 
+static json_t *refuse_older_warren(const char *which)
+{
+    return cli_error(EXIT_UNAVAILABLE,
+                     "a cutover needs Warren " WARREN_PREVIOUS_VERSION
+                     " or later. Upgrade %s first, and raise its level (docs/operating/upgrading.md)",
+                     which);
+}
+
 json_t *cutover_read_state(struct cutover *c)
 {
     struct migration *m = c->migration;
@@ -55,8 +64,6 @@ json_t *cutover_read_state(struct cutover *c)
     c->exists = json_is_true(json_object_get(status, "exists"));
     c->has_other_site = json_is_true(json_object_get(status, "has_other_site"));
     c->is_closed_by_hand = json_is_true(json_object_get(status, "is_closed_by_hand"));
-    c->keeps_returns = json_is_true(json_object_get(status, "keeps_returns"));
-    c->counts_drops = json_object_get(status, "keeps_returns") != NULL;  // Both came with 0.7.0.
     struct required numbers = {.object = status};
     c->epoch = required_count(&numbers, "epoch");
     json_decref(m->copied);
@@ -68,10 +75,10 @@ json_t *cutover_read_state(struct cutover *c)
         json_decref(answer);
         return cli_error(EXIT_DATAERR, "the vhost is in a state that this program does not know");
     }
-    if (answer_exit(answer) == EXIT_USAGE) {  // An older node does not know the verb.
+    // A node before 0.6.0 does not know the verb, and below level 8 closing a vhost can drop messages.
+    if (answer_exit(answer) == EXIT_USAGE || (status && !flag_at(status, "keeps_returns"))) {
         json_decref(answer);
-        return cli_error(EXIT_UNAVAILABLE,
-                         "there is no cutover until every node runs this version of Warren");
+        return refuse_older_warren("this cluster");
     }
     json_t *error = answer_error(answer);
     return error ? error : required_error(&numbers);
@@ -151,6 +158,10 @@ static json_t *read_remote(struct cutover *c)
         expiry_note_policies(m, document);
     }
     json_decref(document);
+    if (!error && !m->is_abort && migration_remote_is_warren(m) &&
+        strverscmp(text_at(m->overview, "product_version"), WARREN_PREVIOUS_VERSION) < 0) {
+        error = refuse_older_warren("the other broker");
+    }
     error = error ? error : address_find_amqp(&m->address, m->overview);
     error = error ? error : migration_check_is_another_cluster(m);
     error = error ? error : remote_vhost_read(&c->remote);

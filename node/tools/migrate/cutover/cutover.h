@@ -29,11 +29,6 @@ struct cutover {
     // The broker that does not serve the vhost may still have messages. Warren's notes keep this between
     // runs.
     bool has_leftovers;
-    // Closing the vhost in Warren pushes nothing out of a full queue. If it may, `own_plan` has Warren's
-    // limits.
-    bool keeps_returns;
-    bool counts_drops;  // The node tells what a queue has dropped, as it does from 0.7.0 on.
-    struct import_plan own_plan;
     bool has_opened;          // This run has opened the vhost on one broker.
     bool must_reopen_remote;  // Warren has given up the vhost, and RabbitMQ has not been reopened yet.
     uint64_t started_at_ms;

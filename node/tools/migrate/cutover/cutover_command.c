@@ -48,7 +48,6 @@ static json_t *run(struct cutover *c, struct migration *m, bool is_abort, uint64
     remote_vhost_deinit(&c->remote);
     json_decref(c->remote_parameters);
     json_decref(c->drops);
-    import_plan_deinit(&c->own_plan);
     json_decref(c->copied_early);
     m->command = command;
     m->remote = NULL;

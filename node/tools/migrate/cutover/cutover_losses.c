@@ -44,27 +44,11 @@ static int64_t delivery_limit(const struct cutover *c, json_t *queue)
                                        : migration_own_delivery_limit(c->migration, queue);
 }
 
-// The limits to which returned messages are held. RabbitMQ's queue may have others than Warren's.
+// The limits to which returned messages are held. RabbitMQ's queue may have others than Warren's, and
+// closing a vhost in Warren pushes nothing out.
 static struct queue_limits limits_at_closing(const struct cutover *c, json_t *queue)
 {
-    if (!c->is_outward) {
-        return migration_remote_limits(c->migration, queue);
-    }
-    return queue_limits_read(json_object_get(restore_get(c->own_plan.origin, queue), "limits"));
-}
-
-static json_t *read_own_limits(struct cutover *c)
-{
-    if (!c->is_outward || c->keeps_returns) {
-        return NULL;
-    }
-    json_t *document = NULL, *error = migration_export(c->migration, &document);
-    if (!error) {
-        import_plan_deinit(&c->own_plan);
-        import_plan_init(&c->own_plan, document, false, NULL);
-    }
-    json_decref(document);
-    return error;
+    return c->is_outward ? queue_limits_read(NULL) : migration_remote_limits(c->migration, queue);
 }
 
 static bool is_at_risk(const struct cutover *c, json_t *queue)
@@ -232,7 +216,6 @@ json_t *cutover_foresee_closing(struct cutover *c)
 {
     struct migration *m = c->migration;
     json_t *all = NULL, *error = await_statistics(c), *e;
-    error = error ? error : read_own_limits(c);
     error = error ? error : read_counts(c, &all);
     json_t *by_queue = restore_index(all);
     size_t i;
@@ -303,11 +286,7 @@ json_t *cutover_count_drops(struct cutover *c)
         if (!is_at_risk(c, queue)) {
             continue;
         }
-        if (!c->counts_drops) {
-            migration_report(
-                m, "count", queue, "warning", PLAN_NO_COUNT,
-                "Warren 0.6.0 does not tell whether closing the clients has made it drop messages");
-        } else if (!m->is_closed || count_or(restore_get(c->drops, queue), "unacked", 0) > 0) {
+        if (!m->is_closed || count_or(restore_get(c->drops, queue), "unacked", 0) > 0) {
             error = count_drops(c, queue);
         }
     }

@@ -159,6 +159,7 @@ json_t *migration_read_remote(struct migration *m, json_t **document)
             section_remove(s.document, "bindings", is_for_moved_messages, "source");
         }
         json_object_set(s.overview, "product_name", json_object_get(s.document, "product_name"));
+        json_object_set(s.overview, "product_version", json_object_get(s.document, "product_version"));
     }
     json_decref(m->overview);
     json_decref(m->statistics);
