@@ -121,7 +121,6 @@ struct broker_vhost {
     struct map losses;                  // A set of queue names (standby_records.h).
     uint64_t losses_version;
     struct standby_idle_rounds idle_rounds;
-    uint32_t updated_queues;            // The durable ones that are in broker.updates.
     uint64_t opened_at_ns;              // From when x-expires counts, after a closing or a restore; or 0. Monotonic.
 };
 

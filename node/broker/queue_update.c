@@ -38,7 +38,6 @@ void queue_update_note(struct broker_vhost *v, const struct queue *q, const Warr
     struct broker *b = v->broker;
     struct queue_update *u = map_remove(&b->updates, q->pub.target->group);
     if (u) {
-        v->updated_queues -= q->pub.is_durable;
         shared_bytes_release(&b->arguments, u->previous);
         free(u);
     }
@@ -49,7 +48,6 @@ void queue_update_note(struct broker_vhost *v, const struct queue *q, const Warr
                                    .has_previous = fields->has_previous,
                                    .previous = shared_bytes_hold(&b->arguments, previous)};
         map_put(&b->updates, q->pub.target->group, u);
-        v->updated_queues += q->pub.is_durable;
     }
 }
 
@@ -81,11 +79,6 @@ bool broker_queue_previous(const struct broker_queue *q, struct span *out)
 bool broker_queue_is_updated(const struct broker_queue *q)
 {
     return update_of(q) != NULL;
-}
-
-bool broker_vhost_has_updated_queue(const struct broker_vhost *v)
-{
-    return v && v->updated_queues > 0;
 }
 
 // ---- the operation ----

@@ -9,8 +9,6 @@
 bool broker_queue_previous(const struct broker_queue *q, struct span *out);
 // Whether it was ever updated, or was created with previous arguments.
 bool broker_queue_is_updated(const struct broker_queue *q);
-// Whether that holds for one of the vhost's durable queues.
-bool broker_vhost_has_updated_queue(const struct broker_vhost *v);
 
 struct broker_queue_update {
     struct span arguments;        // All of the new ones. The caller has seen to policy_check_change.

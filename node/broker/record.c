@@ -3,6 +3,7 @@
 #include "node/broker/record.h"
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
+#include "node/broker/policies/level_hold.h"
 #include <stdlib.h>
 
 enum { EDIT_ATTEMPTS_MAX = 100 };  // Each attempt that fails means that somebody else's succeeded.
@@ -265,7 +266,10 @@ static void attempt(struct op *op)
             return;  // Another node may have changed that a moment ago.
         }
         if (is_early) {
-            op_refuse_until_upgraded(op, feature_refusal(edit->feature));
+            struct buf why = {0};
+            broker_feature_explain(op->broker, edit->feature, &why);
+            op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true, "%.*s", SPAN_ARGS(why));
+            buf_deinit(&why);
         } else if (refusal) {
             op_refuse(op, RC_DENIED, REPLY_PRECONDITION_FAILED, "%s", refusal);
         } else {

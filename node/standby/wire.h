@@ -7,8 +7,7 @@
 
 // Follows "the primary" or "the standby" in the refusal of a site below CLUSTER_LEVEL_FLOOR.
 #define STANDBY_TOO_OLD                                                                                      \
-    "runs a release before 0.8.0, or is held at the level of one. Upgrade it to 0.8.0 or later, and raise "  \
-    "its level"
+    "runs a release before 0.8.0, or is held at the level of one; upgrade it, and raise its level"
 
 enum {
     STANDBY_PROTOCOL_VERSION = 1,

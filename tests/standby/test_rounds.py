@@ -67,9 +67,19 @@ def test_the_link_runs_no_other_verb(pair, verb):
 
 
 def test_a_standby_of_a_lower_level_stalls(pair):
-    with_requests(pair, "standby_hello", lambda request: request["fields"].update(level=6))
+    with_requests(pair, "standby_hello", lambda request: request["fields"].update(level=8))
     pair.start()
-    pair.standby.await_state("stalled", "upgrade it")
+    pair.standby.await_state("stalled", "the standby runs a release before 0.8.0")
+
+
+def test_a_primary_of_an_early_release_is_refused(pair):
+    def pretend(verb, is_answer, fields, _):
+        if (verb, is_answer) == ("standby_hello", True):
+            del fields["can_degrade"]
+
+    pair.line.change = pretend
+    pair.start()
+    pair.standby.await_state("stalled", "the primary runs a release before 0.8.0")
 
 
 def test_a_refusal_of_the_primary_is_shown_as_text(pair):

@@ -1,11 +1,10 @@
 """A standby of a vhost whose queues get other arguments (changing-arguments.md)."""
 import pytest
 
-from every_type import start
 from http_api import path
 from standby_sites import KINDS, Pair, bodies
 from waiting import wait_until
-from warren import PREVIOUS_RELEASE, RELEASE_0_6, Cluster, build, release_build
+from warren import PREVIOUS_RELEASE, Cluster, release_build
 
 LIMIT = "x-max-length-bytes"
 
@@ -42,39 +41,13 @@ def test_a_standby_copies_both_sets_and_is_promoted_with_them(pair):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [RELEASE_0_6, PREVIOUS_RELEASE])
-def test_an_older_standby_goes_on_and_the_update_waits_for_its_level(release):
-    with Cluster(1) as new, Cluster(1, env={"WARREN_BUILD": release_build(release)}) as old:
-        with Pair(new, old) as pair:
+@pytest.mark.parametrize("older", ["primary", "standby"])
+def test_a_site_of_the_previous_release_copies_an_update_and_changes_roles(older):
+    with Cluster(1) as new, Cluster(1, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as old:
+        with Pair(*((old, new) if older == "primary" else (new, old))) as pair:
             pair.fill()
             pair.follow()
-            refusal = set_limit(pair.primary, "quorum", 10**9).stderr
-            assert "standby has not reported cluster level 9" in refusal
-
-            old.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-            old.do("stop", "n1")
-            old.env["WARREN_BUILD"] = build
-            start(old, "n1")
-            pair.primary.publish("", "quorum", b"later")
-            wait_until(lambda: pair.standby.counts()["quorum"] == 11, "the copy")
-            refusal = set_limit(pair.primary, "quorum", 10**9).stderr
-            assert "standby has not reported cluster level 9" in refusal
-
-            old.ctl("n1", "clear_global_parameter", "warren_hold_level")
-            wait_until(lambda: set_limit(pair.primary, "quorum", 10**9).returncode == 0,
-                       "the standby's level")
-            wait_until(lambda: limits(pair.standby, "quorum") == (10**9, None), "the copy of the change")
-
-
-@pytest.mark.long
-def test_an_older_standby_that_starts_later_stalls_only_in_the_vhost_of_an_updated_queue():
-    with Cluster(1) as new, Cluster(1, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as old:
-        with Pair(new, old) as pair, Pair(new, old) as other:
-            pair.fill()
-            other.fill()
             assert set_limit(pair.primary, "quorum", 10**9).returncode == 0
-            pair.start()
-            pair.standby.await_state("stalled", "too low for a queue that was updated")
-            other.follow()
-            pair.primary.ctl("delete_queue", "quorum")
-            pair.standby.catch_up()
+            wait_until(lambda: limits(pair.standby, "quorum") == (10**9, None), "the copy of the change")
+            pair.promote()
+            assert pair.standby.contents("classic") == bodies(10)
