@@ -5,7 +5,8 @@
 #include "node/mgmt/fields.h"
 #include <string.h>
 
-// Only the start of a text counts, since a name further on may contain anything.
+// Only the start of a text counts, since a name further on may contain anything. ERROR_CODE_VHOST_PROTECTED
+// needs no row, because only the node that has given that answer reads it.
 static const struct {
     const char *field, *start;
     enum error_code code;
@@ -14,7 +15,6 @@ static const struct {
     {"error", "page_out_of_range", ERROR_CODE_PAGE_OUT_OF_RANGE},
     {"error", "rebalance_in_progress", ERROR_CODE_REBALANCE_IN_PROGRESS},
     {"text", "without it the members that are up would be no majority", ERROR_CODE_REMOVAL_REFUSED},
-    {"error", "Cannot delete this virtual host: it is protected from deletion", ERROR_CODE_VHOST_PROTECTED},
 };
 
 enum error_code previous_texts_code(const json_t *answer)

@@ -13,7 +13,6 @@
 enum { JUDGED_AT_ONCE = 1000 };  // So many replacements fit into any request.
 
 static const char refused[] = "nothing was restored";
-#define IS_DOWN "it is down, and may not be empty"
 
 // Bindings are not here: all their fields identify them, so they cannot differ.
 static const struct section {
@@ -134,7 +133,9 @@ static json_t *check_empty(struct restore_plan *p, const struct section *s, json
         return backup_queue_error(refused, queue, error);
     }
     if (error) {
-        add_difference(p, s, queue, IS_DOWN);
+        add_difference(p, s, queue, "it is down, and may not be empty");
+        json_object_set_new(json_array_get(p->differences, json_array_size(p->differences) - 1), "is_down",
+                            json_true());
     } else if (count.has_content && !may_append(p, queue)) {
         add_difference(p, s, queue, "not empty");
     } else {
@@ -297,7 +298,7 @@ static void count_lost_messages(struct restore_plan *p)
             (p->overwrites && !restore_get(p->replaced_queues, queue))) {
             continue;
         }
-        const bool is_down = strcmp(text_at(queue, "error"), IS_DOWN) == 0;  // Asking again would take long.
+        const bool is_down = flag_at(queue, "is_down");  // Asking again would take long.
         struct queue_count count = {0};
         json_t *error = is_down ? NULL : arrival_count(p->target, queue, &count);
         p->replaced_messages += count.backlog.messages;
