@@ -16,7 +16,7 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
     permission_record_put(c, &(struct broker_permission){.user = f->user,
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
-    defaults_put(b, c, f->vhost, f->user);
+    defaults_put(b, c, f->vhost, f->user, f->raises_level ? CLUSTER_LEVEL_OWN : CLUSTER_LEVEL_FLOOR);
 }
 
 void broker_found(struct broker *b, const struct broker_founding *f, meta_done_fn *done, void *ctx)

@@ -20,7 +20,8 @@ void defaults_fill_limits(struct broker *b, struct span vhost, Warren__VhostReco
                           Warren__Limit storage[2]);
 // Adds the users, permissions and operator policies of a new vhost to the command that creates it. The user
 // `except` is left out; it may be NULL.
-void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except);
+void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except,
+                  uint32_t level);
 // The result points into `d` and into `definition`, which must start empty.
 struct broker_policy defaults_policy(const struct config_default_policy *d, struct buf *definition);
 // Tells of each operator policy with which a new vhost starts.

@@ -199,7 +199,8 @@ static void put_user(struct broker *b, struct meta_command *c, const char *vhost
     permission_record_put(c, &permission);
 }
 
-void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except)
+void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except,
+                  uint32_t level)
 {
     const struct config_rules *rules = b->config.rules;
     const struct config_default_quota *default_quota = defaults_find_quota(b, span_str(vhost));

@@ -180,7 +180,7 @@ static void set_up_if_new(struct broker *b, struct meta_command *c, const struct
     if (is_new) {
         char *name = mem_strndup(vhost->names[1].ptr, vhost->names[1].len);
         vhost_set_up_bare(b, c, vhost);
-        defaults_put(b, c, name, NULL);
+        defaults_put(b, c, name, NULL, broker_level(b));
         free(name);
     }
 }
