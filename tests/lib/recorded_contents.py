@@ -28,10 +28,10 @@ def exported(cluster):
 
 
 def comparable(definitions):
-    """The objects of an export, each as a line of text."""
+    """The objects of an export, each as a line of text. Only 0.3.0 exported the hold of the level."""
     lines = (f"{section} {json.dumps(entry, sort_keys=True)}"
              for section, entries in definitions.items() if isinstance(entries, list) for entry in entries)
-    return sorted(line for line in lines if VARIES not in line)
+    return sorted(line for line in lines if VARIES not in line and "warren_hold_level" not in line)
 
 
 def message_counts(cluster, vhosts, columns=("messages",)):
