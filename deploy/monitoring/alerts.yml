@@ -144,6 +144,13 @@ groups:
         annotations:
           summary: "{{ $value }} queues grow ({{ $labels.check }})."
           description: "`warrenctl doctor` names each queue and its consumer. See 'A queue keeps growing' in the runbook."
+      - alert: WarrenSessionsAbandoned
+        expr: max by (job) (warren_doctor_check_findings{check="session_abandoned"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} queues have collected messages for MQTT clients that have been offline for days."
+          description: "`warrenctl doctor` names them. `warrenctl clear_mqtt_sessions` ends the sessions of clients that will not return."
       - alert: WarrenOldMessages
         expr: max by (job) (warren_queue_oldest_message_age_seconds) > 3600
         for: 10m

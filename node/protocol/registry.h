@@ -42,6 +42,9 @@ struct protocol_counter {
     uint32_t id;  // For `count`.
 };
 
+// A client of the queue with this group has been offline for `away_s` seconds.
+typedef void protocol_absence_fn(void *ctx, uint64_t group, uint64_t away_s);
+
 struct protocol_type {
     const char *name;     // Of its listeners, such as "amqp". TLS adds "/ssl".
     const char *purpose;  // Completes "listening for ...".
@@ -79,6 +82,9 @@ struct protocol_type {
     uint64_t (*count)(const void *service, uint32_t id);
     const struct mgmt_subject *const *verbs;  // Up to a NULL.
     const struct copy_protocol *copy;  // What a standby copies of its records (node/broker/copy/copy.h).
+    // For doctor, on worker 0. Calls `each` for every queue that it keeps for a client who is not connected,
+    // once for each such client, and then `done`. Neither runs inside the call.
+    void (*find_absences)(void *service, protocol_absence_fn *each, void (*done)(void *ctx), void *ctx);
 };
 
 // Protocols are numbered from 0. These return NULL behind the last one.

@@ -477,7 +477,7 @@ def test_connect_is_refused_with_the_right_code(connect):
     with connect("n1", user=None, password=None, session_expiry=2**32 - 1) as anonymous:
         assert (
             anonymous.connack.properties["assigned_id"]
-            and anonymous.connack.properties["session_expiry"] == 86400
+            and anonymous.connack.properties["session_expiry"] == 2**32 - 1
         )
     with connect("n1", "é" * 300, user="/:guest", **LASTING) as long_id:
         assert long_id.subscribe("long", 1) == 1

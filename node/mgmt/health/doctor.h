@@ -73,8 +73,10 @@ void doctor_check_events(struct doctor *d, const char *node, json_t *facts);
 void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d));
 
 // doctor_growth.c: why queues grow. It is given each available queue. growth_finish then asks the nodes about
-// their clients, reports, frees it and calls `done` later. The table must live until then.
-struct growth *growth_create(struct doctor *d, const struct queue_stats_table *stats);
+// their clients, reports, frees it and calls `done` later. The table and the absences must live until then.
+struct absences;
+struct growth *growth_create(struct doctor *d, const struct queue_stats_table *stats,
+                             const struct absences *absences);
 stat_set growth_stats_mask(void);
 void growth_add_queue(struct growth *g, struct span vhost, const struct broker_queue *q,
                       const struct queue_stats *s);

@@ -10,6 +10,7 @@
 #include "node/base/varint.h"
 #include "node/broker/routing/exchanges.h"
 #include "node/mgmt/fields.h"
+#include "node/mgmt/health/absences.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/mgmt/health/local_clients.h"
 #include "node/mgmt/health/ranking.h"
@@ -21,6 +22,8 @@ enum {
     BACKLOGS_BYTES_MAX = 640 << 10,  // In base64 this still fits into one request.
     AT_RATE_PERCENT = 80,            // Consumers that take this much of a delivery rate are held back by it.
     UNROUTABLE_MIN = 10,             // Fewer are taken for replies to clients that have left.
+    DAY_S = 86400,
+    ABANDONED_AFTER_S = 2 * DAY_S,
 };
 
 enum cause {
@@ -29,6 +32,7 @@ enum cause {
     SLOW,
     HOLDS_BACKLOG,
     UNCONSUMED,
+    ABANDONED,
     GROUPS_BLOCKED,
     DEAD_LETTERS,
     PUBLISHERS_WAITING,
@@ -36,13 +40,14 @@ enum cause {
     CAUSES
 };
 static const enum doctor_check checks[CAUSES] = {
-    CHECK_REQUEUE_LOOP,           CHECK_CONSUMER_STUCK,     CHECK_CONSUMER_SLOW,
-    CHECK_CONSUMER_HOLDS_BACKLOG, CHECK_UNCONSUMED,         CHECK_GROUPS_BLOCKED,
-    CHECK_DEAD_LETTERS_WAITING,   CHECK_PUBLISHERS_WAITING, CHECK_UNROUTABLE};
+    CHECK_REQUEUE_LOOP,       CHECK_CONSUMER_STUCK,    CHECK_CONSUMER_SLOW,  CHECK_CONSUMER_HOLDS_BACKLOG,
+    CHECK_UNCONSUMED,         CHECK_SESSION_ABANDONED, CHECK_GROUPS_BLOCKED, CHECK_DEAD_LETTERS_WAITING,
+    CHECK_PUBLISHERS_WAITING, CHECK_UNROUTABLE};
 
 struct growth {
     struct doctor *doctor;
     const struct queue_stats_table *stats;
+    const struct absences *absences;
     struct buf backlogs;     // As local_clients.h describes them.
     json_t *consumers;       // The worst of each queue, by its group.
     json_t *holders, *idle;  // As local_clients.h describes them.
@@ -54,11 +59,13 @@ struct growth {
     void *ctx;
 };
 
-struct growth *growth_create(struct doctor *d, const struct queue_stats_table *stats)
+struct growth *growth_create(struct doctor *d, const struct queue_stats_table *stats,
+                             const struct absences *absences)
 {
     struct growth *g = mem_zalloc(sizeof(*g));
     g->doctor = d;
     g->stats = stats;
+    g->absences = absences;
     g->consumers = json_object();
     g->holders = json_object();
     g->idle = json_object();
@@ -151,6 +158,29 @@ static void check_unconsumed(struct growth *g, struct span vhost, const struct b
     describe(item, &text,
              is_mqtt ? "find out why that client stays away, and see" : "start its consumer, and see",
              "list_queues name consumers messages_ready");
+}
+
+// Returns whether the queue is such a case, also if it is not named.
+static bool check_abandoned(struct growth *g, struct span vhost, const struct broker_queue *q,
+                            const uint64_t *values)
+{
+    const uint64_t ready = values[STAT_READY], away_s = absences_s(g->absences, q->target->group);
+    if (away_s < ABANDONED_AFTER_S || ready == 0 || values[STAT_CONSUMERS] > 0) {
+        return false;
+    }
+    struct ranked *item = rank(g, ABANDONED, vhost, q->name, ready);
+    if (item) {
+        struct buf text = {0};
+        char listing[64];
+        put_queue(&text, "An MQTT session collects messages", vhost, q->name);
+        buf_printf(&text, " has %llu waiting, and its subscriber has been offline for %llu days.",
+                   (unsigned long long)ready, (unsigned long long)(away_s / DAY_S));
+        snprintf(listing, sizeof(listing), "list_mqtt_sessions --offline-for %d", ABANDONED_AFTER_S);
+        describe(item, &text,
+                 "end the sessions of clients that will not return with clear_mqtt_sessions, and see",
+                 listing);
+    }
+    return true;
 }
 
 static void check_dead_letters(struct growth *g, struct span vhost, const struct broker_queue *q,
@@ -255,7 +285,9 @@ void growth_add_queue(struct growth *g, struct span vhost, const struct broker_q
     if (s->values[STAT_PAUSED_UNTIL_MS] != 0) {
         return;
     }
-    check_unconsumed(g, vhost, q, s->values);
+    if (!check_abandoned(g, vhost, q, s->values)) {
+        check_unconsumed(g, vhost, q, s->values);
+    }
     check_blocked(g, vhost, q, s->values);
     unsigned signs = signs_of(g->doctor, s->values);
     if ((signs & BACKLOG_WAITS) && is_at_rate(g->doctor, q, s->values)) {

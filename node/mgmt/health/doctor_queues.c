@@ -9,6 +9,7 @@
 #include "node/broker/vhosts.h"
 #include "node/mgmt/cluster/zones.h"
 #include "node/mgmt/fields.h"
+#include "node/mgmt/health/absences.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/mgmt/health/ranking.h"
 #include "node/mgmt/walk.h"
@@ -151,6 +152,7 @@ struct examination {
     struct queue_stats_table *stats;
     struct span vhost;  // The one being walked.
     struct ranking affected[PROBLEMS];
+    struct absences absences;
     struct growth *growth;
     struct quota_check *quotas;
     json_t *zones;
@@ -486,6 +488,7 @@ static void on_growth_checked(void *ctx)
     json_decref(e->zones);
     map_deinit(&e->leaders);
     map_deinit(&e->leaderless);
+    absences_deinit(&e->absences);
     queue_stats_destroy(e->stats);
     e->done(e->doctor);
     free(e);
@@ -555,14 +558,20 @@ static void on_walked(void *ctx)
     mgmt_after(r->mgmt, min_u32(SECOND_LOOK_MS, request_left_ms(r) / 4), look_again, e, &e->timer);
 }
 
+static void on_absences(void *ctx)
+{
+    struct examination *e = ctx;
+    e->growth = growth_create(e->doctor, e->stats, &e->absences);
+    e->quotas = quota_check_create(e->doctor);
+    mgmt_walk(e->doctor->request->mgmt, "doctor",
+              &(struct broker_visitor){.vhost = enter_vhost, .queue = check_queue}, on_walked, e);
+}
+
 static void on_stats(void *ctx, struct queue_stats_table *stats)
 {
     struct examination *e = ctx;
     e->stats = stats;
-    e->growth = growth_create(e->doctor, stats);
-    e->quotas = quota_check_create(e->doctor);
-    mgmt_walk(e->doctor->request->mgmt, "doctor",
-              &(struct broker_visitor){.vhost = enter_vhost, .queue = check_queue}, on_walked, e);
+    absences_collect(&e->absences, e->doctor->request, on_absences, e);
 }
 
 void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d))

@@ -4,10 +4,11 @@
 #include "node/base/steps.h"
 #include "node/broker/placement/replicas.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/sessions/lifetime.h"
 
 #define OPTIONS_ARGUMENT "x-mqtt-subscription-opts"
 
-enum { EXPIRES_MAX_S = 315360000, RETAIN_HANDLING_SHIFT = 4 };
+enum { RETAIN_HANDLING_SHIFT = 4 };
 
 const struct broker_queue *mqtt_queue_of(struct mqtt_client *c, const struct mqtt_terms *t)
 {
@@ -40,16 +41,6 @@ static const char *durable_type(const struct mqtt_client *c)
     return queue_type_name(queue_type_fallback());
 }
 
-// The queue of a stored session outlives it only if its record is lost, and x-expires then removes it.
-static void put_durable_arguments(const struct mqtt_client *c, struct buf *to)
-{
-    const struct mqtt_settings *settings = &c->service->settings;
-    table_put_text(to, "x-queue-type", durable_type(c));
-    if (settings->session_expiry_max_s < EXPIRES_MAX_S) {
-        table_put_i64(to, "x-expires", (settings->session_expiry_max_s + INT64_C(60)) * 1000);
-    }
-}
-
 void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
 {
     const struct mqtt_terms *t = &c->request->terms;
@@ -57,7 +48,8 @@ void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
     const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
     struct buf arguments = {0};
     if (is_durable) {
-        put_durable_arguments(c, &arguments);
+        table_put_text(&arguments, "x-queue-type", durable_type(c));
+        mqtt_put_queue_expiry(c->service, &arguments);
     }
     mqtt_wait(c, step);
     c->request->call.redeclares_by_itself = true;

@@ -3,6 +3,7 @@
 // a binding. SUBACK is sent once the session is stored and every node routes to the new subscriptions.
 #include "node/broker/policies/policies.h"
 #include "node/protocol/mqtt/outbox/outbox.h"
+#include "node/protocol/mqtt/sessions/lifetime.h"
 
 enum { JOIN_ATTEMPTS_MAX = 8 };
 // Of all filters in a session's record. The rest of it is for its will and its packet ids.
@@ -345,11 +346,32 @@ static void use_no_queue(struct mqtt_client *c, struct mqtt_subscription *known)
     grant(c, sub, !known);
 }
 
+static void after_extending(struct mqtt_client *c)
+{
+    const enum rc rc = mqtt_steps_result(&c->steps);
+    if (rc == RC_OK && session_vhost(&c->session)) {
+        use_queue(c);
+    } else if (rc == RC_NOT_FOUND && ++c->request->attempts < JOIN_ATTEMPTS_MAX) {
+        mqtt_barrier_then(c, subscribe);  // The last member of a shared subscription has just left.
+    } else {
+        answer_failure(c);
+    }
+}
+
+static void use_existing_queue(struct mqtt_client *c, const struct broker_queue *q)
+{
+    if (!mqtt_extend_queue(c, q, after_extending)) {
+        use_queue(c);
+    }
+}
+
 // A declaration also fails if another member has just made the shared queue with other arguments.
 static void after_declaring(struct mqtt_client *c)
 {
-    if (mqtt_queue_of(c, &c->request->terms) ||
-        (mqtt_steps_result(&c->steps) == RC_OK && session_vhost(&c->session))) {
+    const struct broker_queue *q = mqtt_queue_of(c, &c->request->terms);
+    if (q) {
+        use_existing_queue(c, q);
+    } else if (mqtt_steps_result(&c->steps) == RC_OK && session_vhost(&c->session)) {
         use_queue(c);
     } else {
         answer_failure(c);
@@ -388,7 +410,7 @@ static void subscribe(struct mqtt_client *c)
     } else if (is_direct) {
         use_no_queue(c, sub);
     } else if (mqtt_queue_of(c, t)) {
-        use_queue(c);
+        use_existing_queue(c, mqtt_queue_of(c, t));
     } else {
         mqtt_declare(c, after_declaring);
     }

@@ -4,6 +4,7 @@
 #include "node/net/websocket.h"
 #include "node/plugin/plugin.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/sessions/lifetime.h"
 #include "node/protocol/mqtt/sessions/standby_copy.h"
 #include "node/protocol/registry.h"
 
@@ -42,8 +43,8 @@ static const struct config_key keys[] = {
      "nodes."},
     {"message_interceptors.incoming.set_client_id_annotation.enabled", KEY_BOOL(adds_client_id), "false",
      "Adds `x-opt-mqtt-client-id` to every message from an MQTT client."},
-    {"max_session_expiry_interval_seconds", KEY_LIMIT(session_expiry_max_s, 0), "86400",
-     "The longest time for which a session outlasts its connection."},
+    {"max_session_expiry_interval_seconds", KEY_LIMIT(session_expiry_max_s, 0), "infinity",
+     "The longest time for which a session outlasts its connection. Its messages are deleted with it."},
     {"durable_queue_type", KEY_CHOICE(durable_queue_type, "classic|quorum"), NULL,
      "The type of the queues of persistent sessions and shared subscriptions. By default, a session has "
      "classic queues and a shared subscription a quorum queue."},
@@ -122,8 +123,10 @@ static void *start(const struct protocol_setup *setup)
         node_config_origin(setup->settings, "mqtt.retained_message_store.max_size_bytes") != NULL;
     s->settings.has_sessions_bytes_max =
         node_config_origin(setup->settings, "mqtt.session_store.max_size_bytes") != NULL;
-    if (node_config_is_set(setup->settings, "mqtt.subscription_ttl") &&
-        !node_config_is_set(setup->settings, "mqtt.max_session_expiry_interval_seconds")) {
+    s->settings.has_session_expiry_max =
+        node_config_is_set(setup->settings, "mqtt.max_session_expiry_interval_seconds");
+    if (!s->settings.has_session_expiry_max && node_config_is_set(setup->settings, "mqtt.subscription_ttl")) {
+        s->settings.has_session_expiry_max = true;
         s->settings.session_expiry_max_s = setup->settings->old.session_expiry_s;
     }
     s->has_packet_bytes_max = node_config_is_set(setup->settings, "mqtt.max_packet_size_authenticated");
@@ -286,5 +289,6 @@ const struct protocol_type mqtt_protocol_type = {
     .counters_count = sizeof(counters) / sizeof(counters[0]),
     .count = count,
     .copy = &mqtt_copy,
+    .find_absences = mqtt_find_absences,
     .verbs = verbs,
 };

@@ -12,7 +12,7 @@
 #include "tests/sim/node/clocks.h"
 #include <stdlib.h>
 
-enum { ITEMS = 20, SHORT_LIFE_S = 8, LONG_LIFE_S = 3600 };
+enum { ITEMS = 20, SHORT_LIFE_S = 8, LONG_LIFE_S = 3600, LONG_SESSION_S = 365 * 86400 };
 #define FAULTS_NS (10 * SIM_S)
 #define PATIENCE_NS (15 * SIM_S)
 #define EARLY_NS (3 * SIM_S)
@@ -175,6 +175,18 @@ static void judge(const struct item *it, bool is_there)
     world_count(it->world, "gone_after_expiry", must_be_gone);
 }
 
+// No run lasts until a long session ends, so the expiry that CONNACK grants stands for it. No cap is set.
+static void judge_grant(const struct item *it)
+{
+    enum { FIRST_PROPERTY_AT = 5 };
+    struct reader r = reader_of(span_of(it->in.ptr + FIRST_PROPERTY_AT, it->in.len - FIRST_PROPERTY_AT));
+    const uint32_t granted_s = reader_u8(&r) == SESSION_EXPIRY ? reader_u32be(&r) : 0;
+    if (granted_s != it->life_s) {
+        sim_violation(world_sim(it->world), "%s has asked for an expiry of %u s, and was granted %u s",
+                      it->name, it->life_s, granted_s);
+    }
+}
+
 // ---- an item's life ----
 
 static void on_look_due(struct sim *s, void *arg, uint64_t unused);
@@ -216,6 +228,9 @@ static void on_received(void *ctx, struct span bytes)
     }
     if (!is_answered(it)) {
         return;
+    }
+    if (it->kind == SESSION) {
+        judge_grant(it);
     }
     if (it->state == ITEM_LOOKING) {
         judge(it, it->kind == SESSION ? it->in.ptr[2] == 1 : has_received(it, PAYLOAD));
@@ -300,7 +315,8 @@ static void *create(struct world *w)
     for (uint32_t i = 0; i < ITEMS; i++) {
         struct item *it = &e->items[i];
         *it = (struct item){.world = w, .kind = i % KINDS, .awaits_end = sim_chance(s, 3)};
-        it->life_s = it->awaits_end || sim_chance(s, 3) ? SHORT_LIFE_S : LONG_LIFE_S;
+        const uint32_t long_life_s = it->kind == SESSION ? LONG_SESSION_S : LONG_LIFE_S;
+        it->life_s = it->awaits_end || sim_chance(s, 3) ? SHORT_LIFE_S : long_life_s;
         snprintf(it->name, sizeof(it->name), "%s-%u", KIND_NAMES[it->kind], i);
     }
     world_configure(w, "consumer_disconnected_timeout = 1000");

@@ -2,6 +2,7 @@
 // Consuming from the queues of the subscriptions that a connection has inherited. A queue that has been
 // deleted meanwhile is declared and bound again, and a binding gets a key that the present user may have.
 #include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/sessions/lifetime.h"
 
 static void after_binding(struct mqtt_client *c)
 {
@@ -71,6 +72,16 @@ static bool may_read(struct mqtt_client *c, const struct broker_queue *q)
     return false;
 }
 
+// A client that is accepted may rely on its expiry, so it is refused while a queue could end before that.
+static void after_extending(struct mqtt_client *c)
+{
+    if (mqtt_steps_result(&c->steps) == RC_OK) {
+        mqtt_subscriptions_resume(c);
+    } else {
+        mqtt_close(c, MQTT_UNAVAILABLE, "the x-expires of a queue of the session cannot be changed");
+    }
+}
+
 void mqtt_subscriptions_resume(struct mqtt_client *c)
 {
     if (!session_vhost(&c->session)) {
@@ -86,7 +97,7 @@ void mqtt_subscriptions_resume(struct mqtt_client *c)
     for (uint8_t qos = 0; qos <= 1; qos++) {
         const struct broker_queue *q = mqtt_session_queue(session_vhost(&c->session), span_str(c->id), qos);
         if (q && !mqtt_sources_own(&c->sources, qos)) {
-            if (!may_read(c, q)) {
+            if (!may_read(c, q) || mqtt_extend_queue(c, q, after_extending)) {
                 return;
             }
             mqtt_source_start(c, q, NULL, qos);
@@ -96,7 +107,7 @@ void mqtt_subscriptions_resume(struct mqtt_client *c)
     {
         const bool is_new_source = !sub->source && mqtt_filter_is_shared(sub->terms.filter);
         const struct broker_queue *q = is_new_source ? mqtt_queue_of(c, &sub->terms) : NULL;
-        if (q && !may_read(c, q)) {
+        if (q && (!may_read(c, q) || mqtt_extend_queue(c, q, after_extending))) {
             return;
         }
         if (!mqtt_subscription_consume(sub)) {

@@ -17,6 +17,7 @@
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/protocol/mqtt/outbox/outbox.h"
+#include "node/protocol/mqtt/sessions/lifetime.h"
 
 enum { FINAL_WRITES_MAX = 60, MAJORITY_WAIT_MS = 600000 };
 enum { QOS2_WRITE_MS = 7000 };  // With the wait for the lease, a publisher has its answer within 10 s.
@@ -25,7 +26,7 @@ enum { QOS2_WRITE_MS = 7000 };  // With the wait for the lease, a publisher has 
 
 void mqtt_session_set_expiry(struct mqtt_client *c, uint32_t asked_s)
 {
-    c->session_state.expiry_s = min_u32(asked_s, c->service->settings.session_expiry_max_s);
+    c->session_state.expiry_s = min_u32(asked_s, mqtt_session_expiry_max_s(c->service));
 }
 
 bool mqtt_session_outlasts_connection(const struct mqtt_client *c)

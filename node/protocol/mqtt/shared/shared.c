@@ -27,7 +27,7 @@ struct search {
 
 static void search_end(void *ctx, const struct broker_result *result)
 {
-    (void)result;  // A queue that stays is deleted when its next member leaves, or by its x-expires.
+    (void)result;  // A queue that stays is deleted when its next member leaves.
     struct search *search = ctx;
     buf_deinit(&search->vhost);
     buf_deinit(&search->filter);
