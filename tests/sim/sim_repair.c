@@ -354,7 +354,7 @@ static void bootstrap(struct repair_node *p)
     for (uint32_t id = 1; id <= NODES; id++) {
         node_record_put(p->broker, &c, name_of(id), name_of(id), name_of(id), id, id, NULL);
     }
-    vhost_record_put(p->broker, &c, "/", "", 0);
+    vhost_record_put(p->broker, &c, "/", "");
     metastore_submit(p->metastore, 0, &c, 1000, on_stored, NULL);
     meta_command_deinit(&c);
 }
