@@ -31,8 +31,7 @@ bool host_snapshot_has_place(const struct host *h)
 // The engine offers the snapshot again if it is still needed.
 void host_snapshot_waiters_run(struct host *h)
 {
-    for (uint32_t n = h->snap_sends_count; n < h->snap_sends_max && !list_is_empty(&h->snap_waiters);
-         n++) {
+    for (uint32_t n = h->snap_sends_count; n < h->snap_sends_max && !list_is_empty(&h->snap_waiters); n++) {
         group_ready(list_entry(list_pop(&h->snap_waiters), struct group_work, snap_wait)->group, GROUP_SEND);
     }
 }

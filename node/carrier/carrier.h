@@ -77,10 +77,10 @@ struct carrier_arrival {
 struct carrier_service {
     enum net_lane lane;
     enum frame_type type;
-    uint32_t version;             // Of its payloads. Frames of another version are dropped.
-    size_t part_bytes;            // Packets above this or the lane's burst are split. SIZE_MAX: none is.
-    size_t arriving_bytes_max;    // Of a packet, or of what a run holds unconsumed.
-    size_t lane_bytes_max;        // Only with `put_envelope`: runs wait while the lane holds more.
+    uint32_t version;           // Of its payloads. Frames of another version are dropped.
+    size_t part_bytes;          // Packets above this or the lane's burst are split. SIZE_MAX: none is.
+    size_t arriving_bytes_max;  // Of a packet, or of what a run holds unconsumed.
+    size_t lane_bytes_max;      // Only with `put_envelope`: runs wait while the lane holds more.
     bool keeps_payloads;
     uint32_t headroom;
     bool has_two_turns;  // carrier_recycle may be called twice before the net is flushed.

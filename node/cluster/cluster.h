@@ -184,7 +184,8 @@ uint64_t force_turn(struct cluster *n, uint64_t now_ns, bool is_up);
 
 // level.c (worker 0 of a member). Returns when it wants to run again.
 uint64_t level_turn(struct cluster *n, uint64_t now_ns);
-// The level of this node's metadata if that is from an older release and has not reached the floor. Otherwise 0.
+// The level of this node's metadata if that is from an older release and has not reached the floor. Otherwise
+// 0.
 uint32_t level_of_older_data(const struct cluster *n);
 // Such data is of a lone node with a hold, so that only an operator raises its level.
 bool level_awaits_operator(const struct cluster *n);

@@ -123,7 +123,8 @@ static enum rc check_folder(struct cluster *n, const char *folder, bool is_neede
 static bool is_always_used(const struct cluster *n, const char *folder)
 {
     if (strcmp(folder, CHUNK_ROOT) == 0) {
-        // This rule is frozen. Older releases made this folder in data that they set aside only if there was a stream.
+        // This rule is frozen. Older releases made this folder in data that they set aside only if there was
+        // a stream.
         const bool was_set_aside = strstr(n->config->data_dir, "set-aside-") != NULL;
         return feature_is_enabled(FEATURE_STREAMS, n->identity.level) && !was_set_aside;
     }

@@ -8,6 +8,7 @@
 #include "node/base/version.h"
 #include "node/broker/rules.h"
 #include "node/config/data_owner.h"
+#include "node/config/loader.h"
 #include "node/config/restart_check.h"
 #include "node/link/shovel/shovel.h"
 #include "node/net/trial_ca.h"
@@ -222,16 +223,13 @@ static void report(const struct options *o, enum log_level level, struct span li
 static uint32_t level_of_data(const struct node_config *c)
 {
     char path[PATH_MAX];
-    uint8_t bytes[IDENTITY_FILE_MAX];
     snprintf(path, sizeof(path), "%s/identity", c->data_dir);
-    FILE *file = fopen(path, "rbe");
-    if (!file) {
-        return 0;
-    }
-    const size_t len = fread(bytes, 1, sizeof(bytes), file);
-    fclose(file);
+    struct buf bytes = {0};
     struct identity identity;
-    return identity_decode(span_of(bytes, len), &identity) == RC_OK && !identity_is_blank(&identity) ? identity.level : 0;
+    const bool is_read =
+        files_read_whole(path, &bytes) == 0 && identity_decode(buf_span(&bytes), &identity) == RC_OK;
+    buf_deinit(&bytes);
+    return is_read && !identity_is_blank(&identity) ? identity.level : 0;
 }
 
 // The configuration is valid all the same, so only a rolling restart fails for this.
@@ -242,8 +240,10 @@ static void check_level(const struct node_config *c)
         return;
     }
     fprintf(stderr,
-            "%s: the node's data is at cluster level %u, and a rolling upgrade to " WARREN_VERSION " needs level %d. Run "
-            "`warrenctl enable_feature_flag warren_level_%d` while all nodes run " WARREN_PREVIOUS_VERSION ", or stop all "
+            "%s: the node's data is at cluster level %u, and a rolling upgrade to " WARREN_VERSION
+            " needs level %d. Run "
+            "`warrenctl enable_feature_flag warren_level_%d` while all nodes run " WARREN_PREVIOUS_VERSION
+            ", or stop all "
             "nodes and start them with " WARREN_VERSION "\n",
             restart_check_is_asked() ? "error" : "warning", level, CLUSTER_LEVEL_FLOOR, CLUSTER_LEVEL_FLOOR);
     if (restart_check_is_asked()) {

@@ -1,4 +1,4 @@
-"""While the cluster's level is held, every node can run this version and then return to the previous release."""
+"""While the cluster's level is held, every node can run this version and return to the previous one."""
 import contextlib
 import itertools
 import json

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Feature flags, for tools that list or enable them. Warren has cluster levels instead (node/base/level.h),
-// which rise by themselves once every node knows them, unless an operator holds them. RabbitMQ's flags are always
-// enabled. Each level has a flag of its own, and enabling that by name raises a held level.
+// which rise by themselves once every node knows them, unless an operator holds them. RabbitMQ's flags are
+// always enabled. Each level has a flag of its own, and enabling that by name raises a held level.
 #include "node/mgmt/cluster/feature_flags.h"
 #include "node/base/level.h"
 #include "node/base/minmax.h"
@@ -31,11 +31,9 @@ static const struct flag {
     {"detailed_queues_endpoint", SOFT, "The route /api/queues/detailed", "rabbitmq_management"},
     {"direct_exchange_routing_v2", HARD, internal, NULL},
     {"drop_unroutable_metric", HARD, "Unroutable messages are counted", "rabbitmq_management_agent"},
-    {"empty_basic_get_metric", HARD, "Gets from an empty queue are counted",
-     "rabbitmq_management_agent"},
+    {"empty_basic_get_metric", HARD, "Gets from an empty queue are counted", "rabbitmq_management_agent"},
     {"feature_flags_v2", HARD, internal, NULL},
-    {"implicit_default_bindings", HARD, "Queues are bound to the default exchange by their names",
-     NULL},
+    {"implicit_default_bindings", HARD, "Queues are bound to the default exchange by their names", NULL},
     {"khepri_db", SOFT, "Metadata is replicated with Raft", NULL},
     {"listener_records_in_ets", HARD, internal, NULL},
     {"maintenance_mode_status", HARD, "Maintenance mode", NULL},
@@ -43,8 +41,7 @@ static const struct flag {
     {"message_containers_deaths_v2", SOFT, internal, NULL},
     {"quorum_queue", HARD, "Quorum queues", NULL},
     {"quorum_queue_non_voters", SOFT, "New replicas vote once they have caught up", NULL},
-    {"rabbit_exchange_type_local_random", SOFT,
-     "The exchange type x-local-random", NULL},
+    {"rabbit_exchange_type_local_random", SOFT, "The exchange type x-local-random", NULL},
     {"rabbitmq_4.0.0", SOFT, upgrades, NULL},
     {"rabbitmq_4.1.0", SOFT, upgrades, NULL},
     {"rabbitmq_4.2.0", SOFT, upgrades, NULL},
@@ -230,8 +227,8 @@ bool feature_flag_is_awaited(struct mgmt_request *r)
 {
     const struct listed_flag floor = flag_at(RABBITMQ_FLAGS + CLUSTER_LEVEL_FLOOR - CLUSTER_LEVEL_FIRST - 1);
     const struct cluster *cluster = r->mgmt->config.cluster;
-    return r->op->run == enable_feature_flag && request_arg(r, 0) && strcmp(request_arg(r, 0), floor.name) == 0 &&
-           cluster && level_awaits_operator(cluster);
+    return r->op->run == enable_feature_flag && request_arg(r, 0) &&
+           strcmp(request_arg(r, 0), floor.name) == 0 && cluster && level_awaits_operator(cluster);
 }
 
 static const struct mgmt_listing feature_flags = {

@@ -328,7 +328,8 @@ static struct finding waiting_finding(struct doctor *d, const struct peer_info *
     } else if (level_awaits_operator(c->cluster)) {
         f.advice = "stop this node and start the program that ran before; or give up that way back with";
         f.command = json_sprintf("warrenctl enable_feature_flag warren_level_%d", CLUSTER_LEVEL_FLOOR);
-    } else if (level_of_older_data(c->cluster) != 0 && (!refuser->refusal || refuser->refusal_kind == REFUSED_VERSION)) {
+    } else if (level_of_older_data(c->cluster) != 0 &&
+               (!refuser->refusal || refuser->refusal_kind == REFUSED_VERSION)) {
         f.advice = "follow \"Upgrade from an older release\" in docs/operating/upgrading.md, then";
         f.inspect = json_string("warrenctl await_startup");
     } else if (refusal == REFUSED_FORGOTTEN) {

@@ -48,8 +48,7 @@ enum stream_packet_kind {
 
     PACKET_LINK_RESET = 48,    // Earlier packets of the sender may have been lost.
     PACKET_LEADER_HEARD = 49,  // Only within a node. epoch, value: the node that leads it.
-    PACKET_MOVING =
-        50,  // The stream waits for a link of the sender, which moves.
+    PACKET_MOVING = 50,        // The stream waits for a link of the sender, which moves.
 };
 
 enum stream_question {

@@ -101,8 +101,8 @@ static json_t *lasting_error(const char *node, const json_t *answer)
 {
     if (answer_exit(answer) == EXIT_USAGE) {
         return cli_error(EXIT_UNAVAILABLE,
-                         "%s runs Warren 0.7.0 or older, which cannot restart itself. Follow the steps under "
-                         "\"Upgrade by hand\" in the manual (docs/operating/upgrading.md).",
+                         "%s runs a release that is too old for a rolling upgrade. Follow the steps under "
+                         "\"Upgrade from an older release\" in the manual (docs/operating/upgrading.md).",
                          node);
     }
     if (answer_exit(answer) == EXIT_DATAERR) {

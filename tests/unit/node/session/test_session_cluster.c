@@ -71,8 +71,7 @@ static void setup(void)
     stub.nodes_count = 2;
     for (uint32_t i = 0; i < 2; i++) {
         stub.nodes[i].node_id = sides[i].node_id = i + 1;
-        sides[i].net =
-            (struct net){.send = send_frame, .is_connected = is_connected, .queued = queued};
+        sides[i].net = (struct net){.send = send_frame, .is_connected = is_connected, .queued = queued};
         struct session_service_config config = stub_sessions_config();
         config.cluster.node_id = i + 1;
         config.cluster.net = &sides[i].net;
