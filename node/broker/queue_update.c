@@ -11,6 +11,7 @@
 #include "node/base/reply_code.h"
 #include "node/base/shell_quote.h"
 #include "node/base/utf8.h"
+#include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/queue_draft.h"
 #include "node/broker/queue_parts.h"
 #include "node/broker/record.h"
@@ -79,6 +80,11 @@ bool broker_queue_previous(const struct broker_queue *q, struct span *out)
 bool broker_queue_is_updated(const struct broker_queue *q)
 {
     return update_of(q) != NULL;
+}
+
+struct span broker_queue_defaults(const struct broker_vhost *v)
+{
+    return compatibility_queue_defaults(v);
 }
 
 // ---- the operation ----

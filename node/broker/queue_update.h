@@ -10,6 +10,9 @@ bool broker_queue_previous(const struct broker_queue *q, struct span *out);
 // Whether it was ever updated, or was created with previous arguments.
 bool broker_queue_is_updated(const struct broker_queue *q);
 
+// What the vhost's compatibility sets for its queues, as `defaults` of struct policy_sources.
+struct span broker_queue_defaults(const struct broker_vhost *v);
+
 struct broker_queue_update {
     struct span arguments;        // All of the new ones. The caller has seen to policy_check_change.
     const struct span *previous;  // What the queue remembers afterwards, or NULL.

@@ -115,6 +115,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_standby_queue_ops) \
     X(mgmt_standby_local_queue_ops) \
     X(mgmt_import_plan_ops) \
+    X(mgmt_policy_plan_ops) \
     X(mgmt_unload_ops) \
     X(mgmt_unload_stream_ops) \
     X(mgmt_load_ops) \

@@ -92,7 +92,12 @@ def test_import_definitions(single, tmp_path, scope):
         single.ctl("n1", "export_definitions", tmp_path / "file", *options)
         before = create(single, model.random_vhost(rng, like=objects), rng, "present")
         rows = dry_run(single, before, "import_definitions", tmp_path / "file", *options)[1]["plan"]
-        warnings = single.ctl("n1", "import_definitions", tmp_path / "file", *options).stderr
+        if any(row["action"] == "cut" for row in rows):
+            refused = single.ctl("n1", "import_definitions", tmp_path / "file", *options, check=False)
+            assert refused.returncode == 65
+            await_state(single, before, [])
+        done = single.ctl("n1", "import_definitions", tmp_path / "file", *options, "--accept-loss")
+        warnings = done.stderr
         await_state(single, model.announced(before, rows, exported), rows)
         assert all(row["detail"] in warnings for row in rows if row["action"] == "cut")
 

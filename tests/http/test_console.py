@@ -773,3 +773,23 @@ def test_a_failing_back_end_is_shown_with_its_last_error(tmp_path):
                 assert own.texts("main .state") == ["failing", "running"] and own.errors() == []
             finally:
                 own.driver.quit()
+
+
+def test_a_policy_is_saved_or_deleted_only_after_its_plan_was_accepted(page, api):
+    api.put("queues/%2F/planned", {"durable": True})
+    for _ in range(3):
+        api.expect(200, "POST", "exchanges/%2F/amq.default/publish",
+                   {"routing_key": "planned", "payload": "", "payload_encoding": "string", "properties": {}})
+    policy = {"pattern": "^planned$", "definition": {"max-length": 1}}
+    api.put("policies/%2F/roomy", policy | {"definition": {"max-length": 9}, "priority": 2})
+    api.put("policies/%2F/tight", policy)
+    page.open("policies")
+    page.act("Edit", row("tight"), priority="3", refusal="2 of its 3 messages are dropped")
+    page.act("Delete", row("roomy"), refusal="2 of its 3 messages are dropped")
+    assert api.get("queues/%2F/planned")["policy"] == "roomy"
+    page.click("Delete", row("roomy"))
+    page.find('//dialog//input[@name="accept_loss"]').click()
+    page.submit()
+    assert api.get("queues/%2F/planned")["policy"] == "tight"
+    for target in "queues/%2F/planned", "policies/%2F/tight":
+        api.expect(204, "DELETE", target)

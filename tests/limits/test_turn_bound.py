@@ -121,6 +121,8 @@ set_operator_policy all .* '{"max-length-bytes": 1500000}'
 put_operator_policy < {"name": "all", "pattern": "^q", "definition": {"max-length-bytes": 1000}}
 list_policies_that_match q0
 list_queues name state messages leader members policy effective_policy_definition --sort messages
+plan_policy all ^q '{"max-length": 1}'
+plan_operator_policy all
 clear_operator_policy all
 clear_policy all
 set_parameter vhost-limits limits '{"max-queues": 1000000}'

@@ -184,7 +184,7 @@ def test_a_lower_limit_counts_what_it_removes_and_needs_the_flag(cluster, kind):
     update(cluster, "q", "--set", "x-message-ttl=1", "--accept-loss")
     await_length(cluster, "dead", 10)
     summary = update(cluster, "q", "--unset", "x-message-ttl")["summary"]
-    assert "still expire by the TTL of 1 ms" in " ".join(summary)
+    assert "no longer expire by the TTL of 1 ms" in " ".join(summary)
 
 
 def loss_of(cluster, *words):

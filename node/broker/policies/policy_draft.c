@@ -14,7 +14,7 @@ struct drafted {
     struct buf definition;
     uint32_t targets;
     uint32_t rank;  // Its position in `all`, while that is ranked.
-    bool is_changed;
+    bool is_changed, is_removed;
 };
 
 struct policy_draft {
@@ -95,7 +95,8 @@ struct policy_draft *policy_draft_of_vhost(struct broker *b, struct span vhost)
 static bool is_same(const struct broker_policy *a, const struct broker_policy *b)
 {
     return a->priority == b->priority && strcmp(a->pattern, b->pattern) == 0 &&
-           strcmp(a->apply_to, b->apply_to) == 0 && span_equal(a->definition, b->definition);
+           strcmp(a->apply_to, b->apply_to) == 0 && span_equal(a->definition, b->definition) &&
+           a->skips_classic == b->skips_classic;
 }
 
 void policy_draft_put(struct policy_draft *d, const struct broker_policy *p)
@@ -105,6 +106,36 @@ void policy_draft_put(struct policy_draft *d, const struct broker_policy *p)
         store(d, p)->is_changed = true;
         d->changes++;
     }
+}
+
+void policy_draft_remove(struct policy_draft *d, const char *name, bool is_operator)
+{
+    struct drafted *p = map_get_bytes(&d->by_name[is_operator], span_str(name));
+    if (p) {
+        p->targets = 0;
+        p->is_removed = true;
+        d->changes++;
+    }
+}
+
+bool policy_draft_has_changed(const struct policy_draft *d, const struct broker_policy *p)
+{
+    const struct drafted *found = p ? map_get_bytes(&d->by_name[p->is_operator], span_str(p->name)) : NULL;
+    return found && (found->is_changed || found->is_removed);
+}
+
+bool policy_draft_change_matches(struct policy_draft *d, struct matcher *m, enum queue_type type,
+                                 struct span name)
+{
+    uint64_t reserve = LOOKUP_RESERVE_STEPS;
+    for (uint32_t i = 0; i < d->count; i++) {
+        struct drafted *p = d->all[i];
+        if (p->is_changed && (p->targets & 1u << type) &&
+            pattern_match(m, &p->pattern, name, &reserve) == PATTERN_MATCH) {
+            return true;
+        }
+    }
+    return false;
 }
 
 uint32_t policy_draft_changes(const struct policy_draft *d)

@@ -15,7 +15,15 @@ void policy_draft_destroy(struct policy_draft *d);
 
 // Copies the policy, which replaces any of the same name and kind.
 void policy_draft_put(struct policy_draft *d, const struct broker_policy *p);
-uint32_t policy_draft_changes(const struct policy_draft *d);  // How many puts have made a difference.
+// Takes the policy out of all matches, if the draft has it. policy_draft_commit does not delete it.
+void policy_draft_remove(struct policy_draft *d, const char *name, bool is_operator);
+uint32_t policy_draft_changes(const struct policy_draft *d);  // How many of those have made a difference.
+// Whether the draft has changed or removed the policy of that name and kind. `p` may be NULL.
+bool policy_draft_has_changed(const struct policy_draft *d, const struct broker_policy *p);
+// Whether a changed policy matches such a queue. Unless one does, or the queue's present policies have
+// changed, it keeps those. This tries far fewer patterns than a match does.
+bool policy_draft_change_matches(struct policy_draft *d, struct matcher *m, enum queue_type type,
+                                 struct span name);
 // The policy that applies to a queue of that type, or to an exchange if `type` is NULL. It may be NULL, and
 // is valid until the next put.
 const struct broker_policy *policy_draft_match(struct policy_draft *d, struct matcher *m,

@@ -72,7 +72,9 @@ entry_put_fn entry_put_parameter, entry_put_global_parameter;
 // The result points into the entry and into `definition`, which must start empty.
 MUST_USE bool entry_read_policy(json_t *entry, bool is_parameter, struct broker_policy *p,
                                 struct buf *definition);
-// Deletes a runtime parameter. Returns false if no parameter can have that component and name.
+// Whether a parameter of that component is a policy or an operator policy.
+bool entry_names_policy(const char *component, bool *is_operator);
+// Deletes a runtime parameter that is no policy. Returns false if none can have that component and name.
 MUST_USE bool entry_delete_parameter(struct broker *b, const char *vhost, const char *component,
                                      const char *name, broker_done_fn *done, void *ctx);
 

@@ -445,7 +445,7 @@ static bool names_limits(const char *component, const char *name)
     return strcmp(component, "vhost-limits") == 0 && strcmp(name, "limits") == 0;
 }
 
-static bool names_policy(const char *component, bool *is_operator)
+bool entry_names_policy(const char *component, bool *is_operator)
 {
     *is_operator = strcmp(component, "operator_policy") == 0;
     return *is_operator || strcmp(component, "policy") == 0;
@@ -455,7 +455,7 @@ bool entry_read_policy(json_t *entry, bool is_parameter, struct broker_policy *p
 {
     const char *component = json_string_value(json_object_get(entry, "component"));
     *p = (struct broker_policy){0};
-    if (is_parameter && !(component && names_policy(component, &p->is_operator))) {
+    if (is_parameter && !(component && entry_names_policy(component, &p->is_operator))) {
         return false;
     }
     struct buf why = {0};
@@ -482,7 +482,7 @@ bool entry_put_parameter(struct entry_put *put, json_t *entry)
         return false;
     }
     bool is_operator;
-    if (names_policy(component, &is_operator)) {
+    if (entry_names_policy(component, &is_operator)) {
         return put_policy(put, entry, json_object_get(entry, "value"), is_operator);
     }
     if (names_limits(component, name)) {
@@ -506,11 +506,6 @@ bool entry_put_parameter(struct entry_put *put, json_t *entry)
 bool entry_delete_parameter(struct broker *b, const char *vhost, const char *component, const char *name,
                             broker_done_fn *done, void *ctx)
 {
-    bool is_operator;
-    if (names_policy(component, &is_operator)) {
-        broker_policy_delete(b, vhost, name, is_operator, done, ctx);
-        return true;
-    }
     if (link_component_find(component)) {
         broker_vhost_parameter_delete(b, vhost, component, name, done, ctx);
         return true;

@@ -2,10 +2,11 @@
 // What the verbs about entries share (entry_request.h).
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/definitions/definitions_diff.h"
+#include "node/mgmt/definitions/policy_change.h"
 #include "node/mgmt/events/event_status.h"
 
-void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
-                       int invalid_exit, broker_done_fn *done)
+bool request_write_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
+                         int invalid_exit, broker_done_fn *done, void *ctx)
 {
     struct entry_put p = {.links = entry_link_context(r->mgmt),
                           .broker = r->mgmt->broker,
@@ -13,13 +14,36 @@ void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry,
                           .how = how,
                           .user = request_caller(r),
                           .done = done,
-                          .ctx = r};
+                          .ctx = ctx};
     p.events = mgmt_events(r->mgmt);
-    if (!put(&p, entry)) {
+    json_incref(entry);  // `done` may be called at once, and release the caller's reference.
+    const bool has_started = put(&p, entry);
+    if (!has_started) {
         mgmt_fail(r, RC_INVALID, invalid_exit, "Validation failed: %.*s", (int)p.why.len, (char *)p.why.ptr);
     }
     buf_deinit(&p.why);
     json_decref(entry);
+    return has_started;
+}
+
+void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
+                       int invalid_exit, broker_done_fn *done)
+{
+    if (!policy_change_put(r, put, entry, invalid_exit, done)) {
+        request_write_entry(r, put, entry, how, invalid_exit, done, r);
+        json_decref(entry);
+    }
+}
+
+json_t *request_policy_entry(struct mgmt_request *r)
+{
+    json_t *definition = request_json_arg(r, 2);
+    if (!definition) {
+        return NULL;
+    }
+    return json_pack("{s:s, s:s, s:s, s:o, s:s*, s:s*}", "vhost", request_vhost_name(r), "name",
+                     request_arg(r, 0), "pattern", request_arg(r, 1), "definition", definition, "priority",
+                     request_option(r, "priority", NULL), "apply-to", request_option(r, "apply-to", NULL));
 }
 
 json_t *request_json_arg(struct mgmt_request *r, size_t i)

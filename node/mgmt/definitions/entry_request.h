@@ -8,6 +8,11 @@
 // answered here, with that exit code.
 void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
                        int invalid_exit, broker_done_fn *done);
+// Its last step, which borrows the entry and does not count what a policy removes. False: answered.
+bool request_write_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
+                         int invalid_exit, broker_done_fn *done, void *ctx);
+// Gives the entry that the arguments and options of set_policy describe, or NULL (answered).
+json_t *request_policy_entry(struct mgmt_request *r);
 // An argument as JSON: a new reference, or NULL if it is none (answered).
 json_t *request_json_arg(struct mgmt_request *r, size_t i);
 // The vhost that -p names.

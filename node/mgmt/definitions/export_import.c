@@ -13,8 +13,8 @@
 #include "node/broker/policies/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
-#include "node/mgmt/definitions/import_effects.h"
 #include "node/mgmt/definitions/old_vhosts.h"
+#include "node/mgmt/definitions/policy_effects.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/free_memory.h"
@@ -31,7 +31,7 @@ struct import {
     struct mgmt_request *request;
     struct definitions_input input;  // Its digest is stored at the end.
     json_t *failures;                // Of a restore; NULL in an import.
-    struct import_effects effects;
+    struct policy_effects effects;
     uint32_t next_draft;  // The position in the map of the effects' drafts.
     enum definitions_section section;
     size_t next;       // In the section.
@@ -56,22 +56,21 @@ static json_t *entries_of(const struct import *im)
 static void import_free(struct import *im)
 {
     definitions_input_deinit(im->mgmt, &im->input);
-    import_effects_deinit(&im->effects, im->mgmt);
+    policy_effects_deinit(&im->effects, im->mgmt);
     mgmt_release(im->mgmt, im->failures);
     buf_deinit(&im->why);
     free(im);
 }
 
 // These come first, because an answer shows only the first warnings.
-static void warn_of_cuts(struct import *im)
+static void warn_of_losses(struct import *im)
 {
     json_t *warnings = json_array();
     for (size_t i = 0; i < json_array_size(im->effects.cuts); i++) {
-        json_t *cut = json_array_get(im->effects.cuts, i);
-        json_array_append_new(warnings, json_sprintf("queue '%s' in vhost '%s': %s",
-                                                     json_string_value(json_object_get(cut, "name")),
-                                                     json_string_value(json_object_get(cut, "vhost")),
-                                                     json_string_value(json_object_get(cut, "detail"))));
+        json_array_append_new(warnings, policy_effects_line(json_array_get(im->effects.cuts, i)));
+    }
+    for (size_t i = 0; i < json_array_size(im->effects.risks); i++) {
+        json_array_append_new(warnings, policy_effects_line(json_array_get(im->effects.risks, i)));
     }
     json_array_extend(warnings, im->input.warnings);
     json_decref(im->input.warnings);
@@ -82,7 +81,7 @@ static void warn_of_cuts(struct import *im)
 static void log_warnings(void *ctx)
 {
     struct import *im = ctx;
-    warn_of_cuts(im);
+    warn_of_losses(im);
     for (size_t i = 0; i < json_array_size(im->input.warnings); i++) {
         log_warning("importing definitions: %s", json_string_value(json_array_get(im->input.warnings, i)));
     }
@@ -116,6 +115,11 @@ static void finish(struct import *im)
     if (im->rc == RC_OK) {
         mgmt_offload(im->mgmt, im->request->op->name, log_warnings, answer_ok, im);
         return;
+    }
+    if (json_array_size(im->effects.cuts) > 0) {
+        log_warning("importing definitions: the import stopped, but its policies may have removed up to %llu "
+                    "messages from %zu queues",
+                    (unsigned long long)im->effects.messages, json_array_size(im->effects.cuts));
     }
     const bool is_temporary = im->rc == RC_TIMEOUT || im->rc == RC_NO_QUORUM;
     mgmt_fail(im->request, im->rc, is_temporary ? EXIT_TEMPFAIL : EXIT_UNAVAILABLE,
@@ -321,16 +325,29 @@ static bool check_options(struct mgmt_request *r)
     return !request_option(r, "vhost", NULL) || request_vhost(r);
 }
 
+static bool is_at_start(struct mgmt_request *r)
+{
+    return strcmp(text_at(r->request, "address"), "load_definitions") == 0;
+}
+
+// Nobody can answer a node that is starting, and the sender of a restore has judged its plan already.
 static void on_effects(void *ctx)
 {
-    advance(ctx);
+    struct import *im = ctx;
+    if (!im->input.is_backup && !is_at_start(im->request) &&
+        policy_effects_refuse(&im->effects, im->request, "nothing was imported")) {
+        import_free(im);
+    } else {
+        advance(im);
+    }
 }
 
 static void on_checked(void *ctx)
 {
     struct import *im = ctx;
     if (im->input.why.len == 0) {
-        import_effects_find(&im->effects, im->request, im->input.document, NULL, on_effects, im);
+        const struct policy_effects_query query = {.document = im->input.document};
+        policy_effects_find(&im->effects, im->request, &query, on_effects, im);
         return;
     }
     mgmt_fail(im->request, RC_INVALID, EXIT_DATAERR, "nothing was %s: %.*s",
@@ -353,12 +370,11 @@ static void on_read(void *ctx)
     } else {
         old_vhosts_apply(im->mgmt->broker, in->document);
         // Both sites may load the same file, and a node must start whichever of them is passive.
-        const bool is_at_start = strcmp(text_at(r->request, "address"), "load_definitions") == 0;
         definitions_check(&(struct definitions_check){.links = entry_link_context(im->mgmt),
                                                       .broker = im->mgmt->broker,
                                                       .document = in->document,
                                                       .is_backup = in->is_backup,
-                                                      .skips_passive = is_at_start,
+                                                      .skips_passive = is_at_start(r),
                                                       .refused = in->is_backup ? note_failure : NULL,
                                                       .why = &in->why,
                                                       .done = on_checked,
@@ -416,11 +432,12 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_WRITES_FILE},
     {.name = "import_definitions",
      .run = import_definitions,
-     .usage = "[FILE] [--format FORMAT] [--skip-if-unchanged] [--spread]",
+     .usage = "[FILE] [--format FORMAT] [--skip-if-unchanged] [--spread] [--accept-loss]",
      .help =
          "Creates or updates what a definitions file describes. The whole file is checked first, and "
          "nothing is deleted. Without FILE it reads standard input. With -p it imports the definitions of "
-         "one vhost into that vhost. With --spread, new classic queues take turns among the nodes.",
+         "one vhost into that vhost. With --spread, new classic queues take turns among the nodes. If its "
+         "policies would remove waiting messages, it needs --accept-loss.",
      .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE | MGMT_READS_DEFINITIONS,
      .timeout_s = 600},
     {.name = "restore_definitions",

@@ -2,14 +2,14 @@
 // plan_import: says what importing the definitions in the request's body would do, and changes nothing.
 //
 // The answer's object has "document", which is what is left to import, "warnings" from definitions_prepare,
-// "findings", and the "changes", "cuts" and "queues" of import_effects.h. A finding has a "section", an
-// "entry" and one of "unsupported" (the reason), "skipped" (likewise) and "differs" (a field) with
+// "findings", and the "changes", "cuts", "risks" and "queues" of policy_effects.h. A finding has a "section",
+// an "entry" and one of "unsupported" (the reason), "skipped" (likewise) and "differs" (a field) with
 // "is_replaced". Only with --overwrite does the document keep entries that differ. With --backup, the rules
 // of a restore apply. If the request has "is_compared", its sender has already removed what exists.
 #include "node/base/slice.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions_diff.h"
-#include "node/mgmt/definitions/import_effects.h"
+#include "node/mgmt/definitions/policy_effects.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
@@ -20,7 +20,7 @@ struct planning {
     struct definitions_input input;
     json_t *existing, *findings;
     json_t *queues;  // All of the document, also those that exist.
-    struct import_effects effects;
+    struct policy_effects effects;
     const struct node_config *config;
     bool overwrites;
     bool is_slow;    // Comparing passwords may take a slow hash for each user.
@@ -60,16 +60,16 @@ static void end_planning(void *ctx)
     struct mgmt *c = p->request->mgmt;
     if (in->document) {
         mgmt_object(p->request,
-                    json_pack("{s:o, s:o, s:o, s:o, s:o, s:o}", "document", in->document, "warnings",
+                    json_pack("{s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "document", in->document, "warnings",
                               in->warnings, "findings", p->findings, "changes", p->effects.changes, "cuts",
-                              p->effects.cuts, "queues", p->effects.queues));
+                              p->effects.cuts, "risks", p->effects.risks, "queues", p->effects.queues));
         in->document = in->warnings = NULL;  // They have left with the answer.
-        p->effects.changes = p->effects.cuts = p->effects.queues = json_null();
+        p->effects.changes = p->effects.cuts = p->effects.risks = p->effects.queues = json_null();
     } else {
         mgmt_fail(p->request, RC_INVALID, EXIT_DATAERR, "the definitions cannot be read: %.*s",
                   SPAN_TEXT(buf_span(&in->why)));
     }
-    import_effects_deinit(&p->effects, c);
+    policy_effects_deinit(&p->effects, c);
     definitions_input_deinit(c, in);
     free(p);
 }
@@ -94,7 +94,9 @@ static void on_effects(void *ctx)
 static void on_checked(void *ctx)
 {
     struct planning *p = ctx;
-    import_effects_find(&p->effects, p->request, p->input.document, p->queues, on_effects, p);
+    const struct policy_effects_query query = {
+        .document = p->input.document, .wants_changes = true, .planned_queues = p->queues};
+    policy_effects_find(&p->effects, p->request, &query, on_effects, p);
 }
 
 static void on_compared(void *ctx)

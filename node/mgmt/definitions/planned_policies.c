@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/definitions/planned_policies.h"
+#include "node/base/feature.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/fields.h"
 #include "node/queue/policy/policy.h"
@@ -21,15 +22,25 @@ void planned_policies_deinit(struct planned_policies *p)
     matcher_deinit(&p->matcher);
 }
 
-static struct policy_draft *draft_of(struct planned_policies *p, json_t *entry)
+static struct policy_draft *draft_of_vhost(struct planned_policies *p, struct span vhost)
 {
-    const struct span vhost = json_bytes(json_object_get(entry, "vhost"));
     struct policy_draft *d = map_get_bytes(&p->drafts, vhost);
     if (!d) {
         d = p->broker ? policy_draft_of_vhost(p->broker, vhost) : policy_draft_create();
         map_put_bytes(&p->drafts, vhost, d);
     }
     return d;
+}
+
+static struct policy_draft *draft_of(struct planned_policies *p, json_t *entry)
+{
+    return draft_of_vhost(p, json_bytes(json_object_get(entry, "vhost")));
+}
+
+void planned_policies_remove(struct planned_policies *p, const char *vhost, const char *name,
+                             bool is_operator)
+{
+    policy_draft_remove(draft_of_vhost(p, span_str(vhost)), name, is_operator);
 }
 
 bool planned_policies_add(struct planned_policies *p, json_t *document, size_t position)
@@ -43,6 +54,9 @@ bool planned_policies_add(struct planned_policies *p, json_t *document, size_t p
     struct buf definition = {0};
     if (json_is_string(json_object_get(entry, "vhost")) &&
         entry_read_policy(entry, is_parameter, &policy, &definition)) {
+        struct table_value strategy;
+        policy.skips_classic = p->broker && table_find(policy.definition, POLICY_STRATEGY, &strategy) &&
+                               !feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, broker_level(p->broker));
         policy_draft_put(draft_of(p, entry), &policy);
     }
     buf_deinit(&definition);

@@ -18,6 +18,8 @@ void planned_policies_deinit(struct planned_policies *p);
 // Adds the entry at this position among a prepared document's policies and parameters, if it is a policy.
 // Returns false if there is no such position.
 bool planned_policies_add(struct planned_policies *p, json_t *document, size_t position);
+void planned_policies_remove(struct planned_policies *p, const char *vhost, const char *name,
+                             bool is_operator);
 
 // Gives the "vhost", "name", "policy", "operator_policy" and "limits" that the queue of an entry will have.
 // It is NULL if that has neither policies nor limits. A queue that exists keeps its own type and arguments,

@@ -24,15 +24,20 @@ struct queue_limits queue_limits_resolve(enum queue_type type, struct span argum
     const struct policy_sources sources = queue_limits_sources(type, arguments, policy, operator_policy);
     struct queue_settings s;
     policy_resolve(&sources, &s);
-    return (struct queue_limits){.max_length = s.max_length,
-                                 .max_bytes = s.max_length_bytes,
-                                 .ttl_ms = s.has_message_ttl ? s.message_ttl_ms : -1,
-                                 .expires_ms = s.expires_ms > 0 ? s.expires_ms : -1,
-                                 .max_age_ms = s.max_age_ms > 0 ? s.max_age_ms : -1,
+    return queue_limits_of(type, &s);
+}
+
+struct queue_limits queue_limits_of(enum queue_type type, const struct queue_settings *s)
+{
+    return (struct queue_limits){.max_length = s->max_length,
+                                 .max_bytes = s->max_length_bytes,
+                                 .ttl_ms = s->has_message_ttl ? s->message_ttl_ms : -1,
+                                 .expires_ms = s->expires_ms > 0 ? s->expires_ms : -1,
+                                 .max_age_ms = s->max_age_ms > 0 ? s->max_age_ms : -1,
                                  .is_log = queue_type_traits(type)->is_log,
-                                 .drops_head = s.overflow == QUEUE_OVERFLOW_DROP_HEAD,
-                                 .is_exact = s.is_classic,
-                                 .dead_letters = s.dead_lettering != QUEUE_DEAD_LETTER_NONE};
+                                 .drops_head = s->overflow == QUEUE_OVERFLOW_DROP_HEAD,
+                                 .is_exact = s->is_classic,
+                                 .dead_letters = s->dead_lettering != QUEUE_DEAD_LETTER_NONE};
 }
 
 bool queue_limits_are_set(const struct queue_limits *l)
@@ -84,12 +89,12 @@ void queue_limits_describe(const struct queue_limits *l, struct buf *to)
     }
 }
 
-static bool is_lower(int64_t limit, int64_t other)
+bool queue_limit_is_lower(int64_t limit, int64_t other)
 {
     return limit >= 0 && (other < 0 || limit < other);
 }
 
-static bool exceeds(uint64_t amount, int64_t limit)
+bool queue_limit_is_exceeded(int64_t limit, uint64_t amount)
 {
     return limit >= 0 && amount > (uint64_t)limit;
 }
@@ -100,7 +105,7 @@ int64_t queue_limits_shortened_ms(const struct queue_limits *before, const struc
     const int64_t new_ms[] = {after->ttl_ms, after->expires_ms, after->max_age_ms};
     int64_t shortest_ms = -1;
     for (size_t i = 0; i < sizeof(new_ms) / sizeof(new_ms[0]); i++) {
-        if (is_lower(new_ms[i], old_ms[i]) && is_lower(new_ms[i], shortest_ms)) {
+        if (queue_limit_is_lower(new_ms[i], old_ms[i]) && queue_limit_is_lower(new_ms[i], shortest_ms)) {
             shortest_ms = new_ms[i];
         }
     }
@@ -113,36 +118,6 @@ struct queue_backlog queue_backlog_of(const uint64_t *figures)
                                       figures[STAT_READY] + figures[STAT_UNACKED] + figures[STAT_DELAYED],
                                   .ready = figures[STAT_READY] + figures[STAT_DELAYED],
                                   .ready_bytes = figures[STAT_READY_BYTES]};
-}
-
-// A queue can be above its limits, as after a restore. It stays so until one of them is tightened.
-static bool is_tightened(const struct queue_limits *before, const struct queue_limits *after)
-{
-    if (!after->drops_head || (after->max_length < 0 && after->max_bytes < 0)) {
-        return false;
-    }
-    return !before->drops_head || is_lower(after->max_length, before->max_length) ||
-           is_lower(after->max_bytes, before->max_bytes);
-}
-
-int64_t queue_limits_cut(const struct queue_limits *before, const struct queue_limits *after,
-                         const struct queue_backlog *backlog)
-{
-    if (backlog && backlog->messages == 0) {
-        return 0;
-    }
-    if (queue_limits_shortened_ms(before, after) >= 0) {
-        return QUEUE_CUT_UNCOUNTED;
-    }
-    if (is_tightened(before, after)) {
-        if (!backlog || exceeds(backlog->ready_bytes, after->max_bytes)) {
-            return QUEUE_CUT_UNCOUNTED;
-        }
-        if (exceeds(backlog->ready, after->max_length)) {
-            return (int64_t)backlog->ready - after->max_length;
-        }
-    }
-    return 0;
 }
 
 // Such a queue refuses messages only after one has taken it over a limit.
@@ -163,5 +138,5 @@ uint64_t queue_limits_capacity(const struct queue_limits *l, const struct queue_
 bool queue_limits_admit_bytes(const struct queue_limits *l, const struct queue_backlog *backlog,
                               uint64_t bytes)
 {
-    return !exceeds(backlog->ready_bytes + (overshoots(l) ? 0 : bytes), l->max_bytes);
+    return !queue_limit_is_exceeded(l->max_bytes, backlog->ready_bytes + (overshoots(l) ? 0 : bytes));
 }

@@ -5,13 +5,14 @@
 // leader is asked what is waiting. A dry run ends there, and a real run writes the same plan.
 #include "node/base/balance.h"
 #include "node/base/escape.h"
+#include "node/base/feature.h"
 #include "node/broker/json_table.h"
 #include "node/broker/queue_update.h"
+#include "node/mgmt/definitions/queue_loss.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/queue_stats.h"
-#include "node/mgmt/queues/update_loss.h"
 #include "node/mgmt/queues/update_report.h"
 #include "node/queue/policy/policy_update.h"
 #include <errno.h>
@@ -24,7 +25,7 @@ struct update {
     struct buf previous;             // What the queue remembers afterwards, if `has_previous`.
     bool has_previous;
     bool changes_previous;
-    struct update_risk risk;
+    bool needs_figures;
     json_t *report;  // The object of the answer.
 };
 
@@ -175,19 +176,26 @@ static void submit(struct update *u, const struct broker_queue *q, bool is_check
     mgmt_act_no_more(r->mgmt);
 }
 
-static void carry_out(struct update *u)
+// If the queue is no longer as it was, this refuses the request and frees the update.
+static const struct broker_queue *find_unchanged(struct update *u)
+{
+    struct mgmt_request *r = u->request;
+    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(request_option(r, "vhost", "/")));
+    const struct broker_queue *q = v ? broker_queue_find(v, buf_span(&u->name)) : NULL;
+    if (q && q->target->group == u->group && span_equal(q->arguments, buf_span(&u->before))) {
+        return q;
+    }
+    mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
+              "somebody else has just changed or deleted the queue, so nothing was changed");
+    update_free(u);
+    return NULL;
+}
+
+static void carry_out(struct update *u, const struct broker_queue *q)
 {
     struct mgmt_request *r = u->request;
     if (request_flag(r, "dry-run")) {
         succeed(u);
-        return;
-    }
-    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(request_option(r, "vhost", "/")));
-    const struct broker_queue *q = v ? broker_queue_find(v, buf_span(&u->name)) : NULL;
-    if (!q || q->target->group != u->group || !span_equal(q->arguments, buf_span(&u->before))) {
-        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
-                  "somebody else has just changed or deleted the queue, so nothing was changed");
-        update_free(u);
     } else if (request_left_ms(r) == 0) {
         mgmt_error(r, EXIT_TEMPFAIL, "the queue did not answer in time, so nothing was changed");
         update_free(u);
@@ -196,21 +204,34 @@ static void carry_out(struct update *u)
     }
 }
 
-// Returns false if it has refused the request. `figures` is NULL if the queue has not answered.
-static bool report_loss(struct update *u, const uint64_t *figures)
+static struct queue_loss loss_of(const struct update *u, const struct broker_queue *q,
+                                 const uint64_t *figures)
+{
+    struct broker *b = u->request->mgmt->broker;
+    struct broker_vhost *v = broker_vhost_find(b, span_str(request_option(u->request, "vhost", "/")));
+    struct queue_change change = queue_change_none(b, v, q);
+    change.arguments = buf_span(&u->after);
+    return queue_loss_of(&change, figures);
+}
+
+// Returns false if it has refused the request.
+static bool report_loss(struct update *u, const struct queue_loss *loss)
 {
     struct mgmt_request *r = u->request;
-    struct buf text = {0};
-    const struct update_loss loss = update_loss_of(&u->risk, figures, &text);
-    if (!loss.is_possible) {
+    if (queue_loss_is_empty(loss)) {
         return true;
     }
-    json_t *sentence = json_span(buf_span(&text));
+    struct buf text = {0};
+    queue_loss_put_sentences(loss, &text);
+    json_t *sentences = json_span(buf_span(&text));
     buf_deinit(&text);
-    json_t *messages = figures ? json_integer(loss.messages) : json_null();
+    add_line(u, sentences);
+    if (!loss->removes && !loss->exposes_dead_letters) {
+        return true;
+    }
+    json_t *messages = loss->is_known ? json_integer((json_int_t)loss->messages) : json_null();
     json_object_set_new(u->report, "loss",
-                        json_pack("{s:o, s:b}", "messages", messages, "is_exact", loss.is_exact));
-    add_line(u, sentence);
+                        json_pack("{s:o, s:b}", "messages", messages, "is_exact", loss->is_exact));
     if (request_flag(r, "accept-loss")) {
         return true;
     }
@@ -220,7 +241,7 @@ static bool report_loss(struct update *u, const uint64_t *figures)
         return true;
     }
     mgmt_fail(r, RC_CONFLICT, EXIT_DATAERR, "%s Nothing was changed. To go on, give %s.",
-              json_string_value(sentence), flag);
+              json_string_value(sentences), flag);
     return false;
 }
 
@@ -230,11 +251,17 @@ static void on_counted(void *ctx, struct queue_stats_table *table)
     struct queue_stats stats;
     queue_stats_get(table, u->group, &stats);
     queue_stats_destroy(table);
-    if (report_loss(u, stats.leader_node != 0 ? stats.values : NULL)) {
-        carry_out(u);
+    const struct broker_queue *q = find_unchanged(u);
+    if (!q) {
+        return;
+    }
+    struct queue_loss loss = loss_of(u, q, stats.leader_node != 0 ? stats.values : NULL);
+    if (report_loss(u, &loss)) {
+        carry_out(u, q);
     } else {
         update_free(u);
     }
+    queue_loss_deinit(&loss);
 }
 
 static void on_checked(void *ctx, const struct broker_result *result)
@@ -242,11 +269,14 @@ static void on_checked(void *ctx, const struct broker_result *result)
     struct update *u = ctx;
     if (result->rc != RC_OK) {
         on_written(u, result);
-    } else if (update_loss_of(&u->risk, NULL, NULL).is_possible) {
-        const struct queue_stats_wanted wanted = {.mask = UPDATE_LOSS_FIGURES, .group = u->group};
+    } else if (u->needs_figures) {
+        const struct queue_stats_wanted wanted = {.mask = QUEUE_LOSS_FIGURES, .group = u->group};
         queue_stats_collect(u->request, &wanted, on_counted, u);
     } else {
-        carry_out(u);
+        const struct broker_queue *q = find_unchanged(u);
+        if (q) {
+            carry_out(u, q);
+        }
     }
 }
 
@@ -277,11 +307,16 @@ static void plan_report(struct update *u, const struct broker_queue *q)
     for (size_t i = 0; i < json_array_size(settings); i++) {
         add_line(u, update_report_line(json_array_get(settings, i)));
     }
-    const int64_t old_ttl_ms = u->risk.before.ttl_ms, new_ttl_ms = u->risk.after.ttl_ms;
-    if (old_ttl_ms >= 0 && (new_ttl_ms < 0 || new_ttl_ms > old_ttl_ms)) {
-        add_line(u, json_sprintf("Messages that are already in the queue still expire by the TTL of %lld ms.",
-                                 (long long)old_ttl_ms));
+}
+
+static void report_longer_ttl(struct update *u, const struct queue_loss *loss)
+{
+    if (!queue_limit_is_lower(loss->before.ttl_ms, loss->after.ttl_ms)) {
+        return;
     }
+    const bool reaches = feature_is_enabled(FEATURE_LONGER_TTLS, broker_level(u->request->mgmt->broker));
+    add_line(u, json_sprintf("Messages that are already in the queue %s by the TTL of %lld ms.",
+                             reaches ? "no longer expire" : "still expire", (long long)loss->before.ttl_ms));
 }
 
 static void begin(struct mgmt_request *r, const struct broker_queue *q, struct span change)
@@ -291,9 +326,12 @@ static void begin(struct mgmt_request *r, const struct broker_queue *q, struct s
     buf_span_bytes(&u->name, q->name);
     buf_span_bytes(&u->before, q->arguments);
     policy_apply_change(q->arguments, change, &u->after);
-    u->risk = update_risk_of(q, buf_span(&u->after));
     plan_previous(u, q);
     plan_report(u, q);
+    struct queue_loss worst = loss_of(u, q, NULL);
+    u->needs_figures = !queue_loss_is_empty(&worst);
+    report_longer_ttl(u, &worst);
+    queue_loss_deinit(&worst);
     submit(u, q, true, on_checked);
 }
 

@@ -6,6 +6,7 @@
 #include "node/link/uri.h"
 #include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/definitions/policy_change.h"
 #include "node/mgmt/health/silences.h"
 #include "node/queue/policy/policy_keys.h"
 
@@ -50,15 +51,12 @@ static void on_months_put(void *ctx, const struct broker_result *result)
 
 static void put_policy(struct mgmt_request *r, entry_put_fn *how)
 {
-    json_t *definition = request_json_arg(r, 2);
-    if (definition) {
-        const char *keep_for = json_string_value(json_object_get(definition, POLICY_KEEP_FOR));
-        request_put_entry(
-            r, how,
-            json_pack("{s:s, s:s, s:s, s:o, s:s*, s:s*}", "vhost", request_vhost_name(r), "name",
-                      request_arg(r, 0), "pattern", request_arg(r, 1), "definition", definition, "priority",
-                      request_option(r, "priority", NULL), "apply-to", request_option(r, "apply-to", NULL)),
-            PUT_ANY, EXIT_UNAVAILABLE, keep_for && strchr(keep_for, 'M') ? on_months_put : mgmt_broker_done);
+    json_t *entry = request_policy_entry(r);
+    if (entry) {
+        const char *keep_for =
+            json_string_value(json_object_get(json_object_get(entry, "definition"), POLICY_KEEP_FOR));
+        request_put_entry(r, how, entry, PUT_ANY, EXIT_UNAVAILABLE,
+                          keep_for && strchr(keep_for, 'M') ? on_months_put : mgmt_broker_done);
     }
 }
 
@@ -74,12 +72,12 @@ static void set_operator_policy(struct mgmt_request *r)
 
 static void clear_policy(struct mgmt_request *r)
 {
-    broker_policy_delete(r->mgmt->broker, request_vhost_name(r), request_arg(r, 0), false, on_cleared, r);
+    policy_change_delete(r, request_arg(r, 0), false, on_cleared);
 }
 
 static void clear_operator_policy(struct mgmt_request *r)
 {
-    broker_policy_delete(r->mgmt->broker, request_vhost_name(r), request_arg(r, 0), true, on_cleared, r);
+    policy_change_delete(r, request_arg(r, 0), true, on_cleared);
 }
 
 static void add_policy_row(void *ctx, const struct broker_policy *p)
@@ -143,9 +141,14 @@ static void set_parameter(struct mgmt_request *r)
 
 static void clear_parameter(struct mgmt_request *r)
 {
-    if (request_may_change_component(r, span_str(request_arg(r, 0))) &&
-        !entry_delete_parameter(r->mgmt->broker, request_vhost_name(r), request_arg(r, 0), request_arg(r, 1),
-                                on_cleared, r)) {
+    bool is_operator;
+    if (!request_may_change_component(r, span_str(request_arg(r, 0)))) {
+        return;
+    }
+    if (entry_names_policy(request_arg(r, 0), &is_operator)) {
+        policy_change_delete(r, request_arg(r, 1), is_operator, on_cleared);
+    } else if (!entry_delete_parameter(r->mgmt->broker, request_vhost_name(r), request_arg(r, 0),
+                                       request_arg(r, 1), on_cleared, r)) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_UNAVAILABLE, "Parameter does not exist");
     }
 }
@@ -271,8 +274,9 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "clear_policy",
      .run = clear_policy,
-     .usage = "NAME",
-     .help = "Deletes a policy.",
+     .usage = "NAME [--accept-loss]",
+     .help = "Deletes a policy. If its queues would lose waiting messages, for example under a stricter "
+             "policy that takes over, it needs --accept-loss. --dry-run lists them.",
      .banner = "Clearing policy \"{0}\" on vhost \"{vhost}\" ...",
      .access = MGMT_POLICYMAKER,
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
@@ -302,8 +306,8 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "clear_operator_policy",
      .run = clear_operator_policy,
-     .usage = "NAME",
-     .help = "Deletes an operator policy.",
+     .usage = "NAME [--accept-loss]",
+     .help = "Deletes an operator policy. It needs --accept-loss as clear_policy does.",
      .banner = "Clearing operator policy \"{0}\" on vhost \"{vhost}\" ...",
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "list_operator_policies",
@@ -322,8 +326,8 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "clear_parameter",
      .run = clear_parameter,
-     .usage = "COMPONENT NAME",
-     .help = "Deletes a runtime parameter.",
+     .usage = "COMPONENT NAME [--accept-loss]",
+     .help = "Deletes a runtime parameter. For a policy, it needs --accept-loss as clear_policy does.",
      .banner = "Clearing runtime parameter \"{1}\" for component \"{0}\" on vhost \"{vhost}\" ...",
      .access = MGMT_POLICYMAKER,
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},

@@ -230,6 +230,7 @@ struct queue_fsm {
     bool is_abandoned;                  // An auto-delete queue has lost its last consumer. It takes no new one.
     uint8_t replication;                // enum queue_replication.
     bool may_expire;                    // Not state: false only if no message has a deadline.
+    uint8_t failures_max;               // Not state: no message has failed more often. UINT8_MAX: that or more.
     uint8_t command_level;              // Not state: the cluster level whose rules the command being applied follows.
     uint32_t ignored;                   // Not state: commands that did not decode.
 };
@@ -315,6 +316,13 @@ uint32_t queue_fsm_dead_behind(const struct queue_fsm *f, struct queue_dead_lett
 // Apart from apply, only the leader of a queue that has been deleted calls this.
 uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes);
 uint64_t queue_fsm_live_count(const struct queue_fsm *f);  // The messages in the queue, whatever their state.
+// Call it with the count of each message that fails or is read from a snapshot.
+static inline void queue_fsm_note_failures(struct queue_fsm *f, uint32_t failed)
+{
+    if (failed > f->failures_max) {
+        f->failures_max = failed < UINT8_MAX ? (uint8_t)failed : UINT8_MAX;
+    }
+}
 uint64_t queue_fsm_persistent_count(const struct queue_fsm *f);  // Those of them that are not transient.
 bool queue_fsm_has_waiting_consumer(const struct queue_fsm *f);  // As in struct queue_info.
 bool queue_fsm_has_consumers(const struct queue_fsm *f);  // That are not cancelled.

@@ -307,6 +307,9 @@ void queue_fsm_make_ready_until(struct queue_fsm *f, queue_ref ref, uint32_t pri
                                 struct queue_effects *fx)
 {
     f->may_expire = deadline != 0 || (f->may_expire && queue_fsm_live_count(f) > 0);
+    if (f->failures_max > 0 && queue_fsm_live_count(f) == 0) {
+        f->failures_max = 0;
+    }
     const struct queue_returned m = {.ref = ref, .terms = terms_of(f, priority, deadline)};
     if (ready_form(f)->add(f, m, fx)) {
         return;
@@ -564,6 +567,7 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
     m.terms.was_unseen |= how == QUEUE_UNSEEN || (how == QUEUE_WITHHELD && m.terms.level == 0);
     m.acquired += is_seen;
     m.failed += is_failed;
+    queue_fsm_note_failures(f, m.failed);
     if (how == QUEUE_DISCARD || how == QUEUE_REJECT) {
         queue_fsm_die_counted(f, m, MESSAGE_REJECTED);
     } else if (is_failed && exceeds(s->delivery_limit, m.failed) &&

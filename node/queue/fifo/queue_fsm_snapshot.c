@@ -449,6 +449,7 @@ static enum rc restore_ready(struct queue_restore *r, struct reader *in, bool ha
         }
         queue_ready_push(&r->fsm->ready, priority, ref, word);
         r->fsm->may_expire |= queue_word_deadline(word) != 0;
+        queue_fsm_note_failures(r->fsm, queue_word_message(ref, word).failed);
         r->fsm->ready_count++;
     }
     return RC_OK;
@@ -544,6 +545,7 @@ static enum rc restore_settings(struct queue_fsm *f, struct reader *in)
         struct queue_returned m = {.ref = reader_u64(in)};
         m.acquired = reader_u32(in);
         m.failed = reader_u32(in);
+        queue_fsm_note_failures(f, m.failed);
         if (in->is_bad || queue_ref_index(m.ref) == 0) {
             return RC_MALFORMED;
         }
@@ -622,6 +624,7 @@ static enum rc restore_consumer(struct queue_fsm *f, struct reader *in)
         u.ref = reader_u64(in);
         u.acquired = reader_u32(in);
         u.failed = reader_u32(in);
+        queue_fsm_note_failures(f, u.failed);
         if (in->is_bad || queue_ref_index(u.ref) == 0 || u.number <= before || u.number >= c->next_number) {
             return RC_MALFORMED;
         }

@@ -119,6 +119,7 @@ static enum rc restore_heap(struct queue_fsm *f, struct reader *in, bool is_dela
         struct queue_returned m = {.ref = reader_u64(in)};
         m.acquired = reader_u32(in);
         m.failed = reader_u32(in);
+        queue_fsm_note_failures(f, m.failed);
         m.terms = read_terms(f, in);
         const bool is_valid = is_delayed ? key > 0 && key <= QUEUE_TIME_MAX : m.terms.level > 0;
         if (in->is_bad || queue_ref_index(m.ref) == 0 || !is_valid) {

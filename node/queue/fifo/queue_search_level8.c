@@ -327,6 +327,7 @@ static struct queue_returned take_back(struct queue_fsm *f, const struct failure
     struct queue_returned m = queue_consumer_unhold(f, e->consumer, u);
     m.acquired += !e->is_unseen;
     m.failed += e->is_counted;
+    queue_fsm_note_failures(f, m.failed);
     return m;
 }
 

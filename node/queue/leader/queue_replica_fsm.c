@@ -14,6 +14,7 @@
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/kept/queue_fsm_keep.h"
 #include "node/queue/fifo/ready_form.h"
+#include "node/queue/fifo/queue_fsm_ttl.h"
 #include "node/queue/leader/queue_copies.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
@@ -658,6 +659,8 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .ready_bytes = f->ready_bytes + queue_fsm_extra(f)->delayed_bytes,  // As in RabbitMQ.
         .unacked_bytes = f->unacked_bytes,
         .lacks_deadlines = !f->may_expire,
+        .own_deadlines = queue_ttl_noted_count(queue_fsm_extra(f)),
+        .failures_bound = f->failures_max < UINT8_MAX ? f->failures_max + 1u : 0,
         .has_waiting_consumer = queue_fsm_has_waiting_consumer(f),
     };
     add_account(r, info);

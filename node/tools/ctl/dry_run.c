@@ -401,6 +401,18 @@ static void count_definitions(struct run *r)
     json_decref(answer);
 }
 
+static void count_policy(struct run *r)
+{
+    const bool is_operator = strstr(r->command->verb, "operator") != NULL;
+    json_t *answer = ask_as(r, is_operator ? "plan_operator_policy" : "plan_policy", json_object());
+    json_t *plan = json_object_get(answer, "object");
+    if (plan) {
+        add(r, "objects", (json_int_t)json_array_size(json_object_get(plan, "changes")));
+        list_plan(r, plan);
+    }
+    json_decref(answer);
+}
+
 // ---- The answer ----
 
 static const struct counter {
@@ -424,6 +436,8 @@ static const struct counter {
     {"shrink", "remove", count_planned},
     {"post_upgrade", "move", count_planned},
     {"import_definitions", "create or change", count_definitions},
+    {"set_policy set_operator_policy clear_policy clear_operator_policy", "change the policy or the limits of",
+     count_policy},
 };
 
 // Gives a sentence such as "This would delete the queue with 3 messages, 1 consumers."

@@ -97,4 +97,8 @@ void plan_rows_of_effects(json_t *rows, json_t *judged)
     {
         plan_rows_add(rows, "backlog", e, "cut", number_or(e, "messages", 0), text_at(e, "detail"));
     }
+    json_array_foreach(json_object_get(judged, "risks"), i, e)
+    {
+        plan_rows_add(rows, "backlog", e, "risk", PLAN_NO_COUNT, text_at(e, "detail"));
+    }
 }

@@ -189,7 +189,7 @@ static void change_policy(struct run *run)
                               "{\"consensus-engine\": \"raft\"}", NULL),
                 NULL, NULL);
     } else {
-        command(run, world_request("clear_policy", "changing", NULL), NULL, NULL);
+        command(run, world_request("clear_policy", "--accept-loss=true", "changing", NULL), NULL, NULL);
     }
 }
 

@@ -1,10 +1,11 @@
 // Export and import. The file passes through unparsed, because JavaScript would round its large numbers.
-import { change, inVhost, request } from "../api.js";
+import { inVhost, request } from "../api.js";
 import { saveFile } from "../save_file.js";
 import { useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
 import { Field } from "../ui/form.jsx";
 import { Card, Heading } from "../ui/layout.jsx";
+import { AcceptLoss, changeAfterPlan } from "./planned_change.jsx";
 
 export function DefinitionsPage() {
     const { vhost } = useSession();
@@ -19,7 +20,7 @@ export function DefinitionsPage() {
 
     /** @param {import("../ui/form.jsx").Form} form */
     const upload = (form) =>
-        change("POST", target, form.data.get("file")).then(() => "Imported the definitions.");
+        changeAfterPlan(form, "POST", target, form.data.get("file")).then(() => "Imported the definitions.");
 
     return (
         <>
@@ -45,11 +46,12 @@ export function DefinitionsPage() {
                     <div className="padded">
                         <p>
                             Reads an export of Warren or RabbitMQ. The whole file is checked before anything
-                            is applied, and nothing is deleted.
+                            is applied, and no object is deleted.
                         </p>
                         <Action label="Import" title={`Import into ${scope}?`} run={upload}>
                             <p>Users, permissions and policies with the same names are replaced.</p>
                             <Field label="File" name="file" type="file" required />
+                            <AcceptLoss />
                         </Action>
                     </div>
                 </Card>

@@ -1,12 +1,13 @@
 // Policies and operator policies.
-import { change, inVhost, path, requireUnused } from "../api.js";
+import { inVhost, path, requireUnused } from "../api.js";
 import { usePoll } from "../poll.js";
 import { useQueueTypes, useSession } from "../session.js";
-import { Action, Delete } from "../ui/action.jsx";
+import { Action } from "../ui/action.jsx";
 import { Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded, pairs } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 import { POLICY_KEYS } from "./known_keys.js";
+import { AcceptLoss, changeAfterPlan } from "./planned_change.jsx";
 
 /** @typedef {{list: string, noun: string, title: string, tag: Tag, targets: string[]}} Kind */
 
@@ -37,7 +38,7 @@ function EditPolicy({ kind, policy }) {
         if (!policy) {
             await requireUnused(target);
         }
-        await change("PUT", target, {
+        await changeAfterPlan(form, "PUT", target, {
             "pattern": form.text("pattern"),
             "apply-to": form.text("apply-to"),
             "priority": Number(form.text("priority")),
@@ -72,6 +73,22 @@ function EditPolicy({ kind, policy }) {
                 required
             />
             <Pairs label="Definition" name="definition" initial={policy?.definition} known={POLICY_KEYS} />
+            <AcceptLoss />
+        </Action>
+    );
+}
+
+/** @param {{kind: Kind, policy: Policy}} props */
+function DeletePolicy({ kind, policy: { vhost, name } }) {
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        await changeAfterPlan(form, "DELETE", path`${kind.list}/${vhost}/${name}`);
+        return `Deleted ${kind.noun} ${name}.`;
+    }
+    return (
+        <Action label="Delete" title={`Delete ${kind.noun} ${name}?`} tone="danger" run={run}>
+            <p>What it matches falls back on the next {kind.noun} that matches, or on none.</p>
+            <AcceptLoss />
         </Action>
     );
 }
@@ -95,9 +112,7 @@ function PolicyCard({ kind }) {
             cell: (p) => (
                 <>
                     <EditPolicy kind={kind} policy={p} />
-                    <Delete what={`${kind.noun} ${p.name}`} target={path`${kind.list}/${p.vhost}/${p.name}`}>
-                        What it matches falls back on the next {kind.noun} that matches, or on none.
-                    </Delete>
+                    <DeletePolicy kind={kind} policy={p} />
                 </>
             ),
         },

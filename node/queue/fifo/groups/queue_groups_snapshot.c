@@ -422,6 +422,12 @@ static enum rc count_restored(struct queue_fsm *f)
             f->transient_bytes += m->ref & QUEUE_REF_TRANSIENT ? size : 0;
         }
     }
+    uint32_t pos = 0;
+    for (const struct queue_heap *h; (h = map_next(&g->returned, &pos, NULL, NULL)) != NULL;) {
+        for (uint32_t i = 0; i < h->count; i++) {
+            queue_fsm_note_failures(f, h->items[i].message.failed);
+        }
+    }
     const bool is_whole = g->unsettled <= f->unacked_count + f->extra->delayed.count &&
                           g->scheduled <= f->extra->schedule.count;
     return is_whole ? RC_OK : RC_MALFORMED;

@@ -333,8 +333,9 @@ void migration_judge_streams(struct migration *m, json_t *queues, json_t **refus
 json_t *migration_import(struct migration *m, json_t *document)
 {
     char *text = json_dumps(document, JSON_COMPACT);
-    json_t *answer = migration_ask(m, "import_definitions", json_array(),
-                                   json_pack("{s:s}", "spread", "true"), json_string(text));
+    // The migration has made its own plan, and its losses need its own options.
+    json_t *options = json_pack("{s:s, s:s}", "spread", "true", "accept-loss", "true");
+    json_t *answer = migration_ask(m, "import_definitions", json_array(), options, json_string(text));
     free(text);
     migration_drop_repeated_warnings(m, json_object_get(answer, "warnings"));
     report_warnings(m, json_object_get(answer, "warnings"));

@@ -23,6 +23,10 @@ static json_t *deletion_of(struct migration *m, enum definitions_section s, json
     json_object_set_new(request, "args",
                         json_pack("[s*, O*, O*]", ways[s].kind, json_object_get(entry, ways[s].fields[0]),
                                   json_object_get(entry, ways[s].fields[1])));
+    if (s == SECTION_POLICIES || s == SECTION_PARAMETERS) {
+        // The queues here only follow the source, which has deleted that policy already.
+        json_object_set_new(json_object_get(request, "options"), "accept-loss", json_string("true"));
+    }
     if (s == SECTION_BINDINGS) {
         json_object_set(request, "binding", entry);
     }

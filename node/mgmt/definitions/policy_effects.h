@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+// What follows from writing or deleting policies: existing queues and exchanges come under other policies,
+// and queues lose messages (queue_loss.h). Thread: worker 0.
+#pragma once
+#include "node/mgmt/definitions/planned_policies.h"
+
+struct mgmt;
+struct mgmt_request;
+
+// Everything that it points to must live until the search is done.
+struct policy_effects_query {
+    json_t *document;  // Its policies are written. They have passed their checks. It may be NULL.
+    // The policy that is deleted, if `name` is not NULL.
+    struct {
+        const char *vhost, *name;
+        bool is_operator;
+    } deleted;
+    bool wants_changes;
+    json_t *planned_queues;  // The entries of the queues of an import's plan, or NULL.
+};
+
+struct policy_effects {
+    struct planned_policies policies;
+    // Each existing object that gets another policy or other limits, with "section", "vhost", "name" and
+    // "detail". It is empty unless they are wanted.
+    json_t *changes;
+    // Each existing queue that loses messages, with "vhost", "name", "detail", "messages" (the most, or -1 if
+    // that depends on more than their number), and the "policy" that is to blame, with "is_operator".
+    json_t *cuts;
+    json_t *risks;       // Each other queue whose messages are put at risk, with the first three of those.
+    json_t *queues;      // The results of planned_policies_of_queue for `planned_queues`.
+    uint64_t messages;   // The most that the cuts remove, as far as their queues have answered.
+    bool is_incomplete;  // The request's time ran out, so some queues were not looked at.
+};
+
+// `done` is never called from inside the call.
+void policy_effects_find(struct policy_effects *e, struct mgmt_request *r,
+                         const struct policy_effects_query *query, void (*done)(void *ctx), void *ctx);
+void policy_effects_deinit(struct policy_effects *e, struct mgmt *c);  // Accepts one that is zeroed.
+
+// Gives the line for one of the cuts or risks: "queue 'q' in vhost '/': " and its detail. Any thread.
+json_t *policy_effects_line(json_t *effect);
+// False for a request with --accept-loss, and for one of the HTTP API, whose clients know no such option.
+bool policy_effects_can_refuse(struct mgmt_request *r);
+// Refuses the request, and returns true, if that can be done and messages would go. `outcome` is a clause
+// such as "nothing was imported".
+MUST_USE bool policy_effects_refuse(const struct policy_effects *e, struct mgmt_request *r,
+                                    const char *outcome);
