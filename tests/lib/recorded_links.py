@@ -49,11 +49,13 @@ class Federation(Part):
     def check(self):
         up, down = self.sites()
         down.await_links(1)
-        up.await_keys("news", "sport.#")
-        up.publish("news", "sport.golf", b"after")
+        # A restored link finds the original's binding by RabbitMQ's suffixes or, from level 8, by its outlet.
+        has_former_binding = self.is_restored and 5 <= self.notes["level"] < 8
+        up.await_keys("news", *["sport.#"] * (2 if has_former_binding else 1))
+        up.publish("news", "sport.golf", b"after", b"last")
         with down.connect() as connection:
             deliveries = connection.channel().consume("reader", auto_ack=True, inactivity_timeout=60)
-            assert [next(deliveries)[2] for _ in range(2)] == [b"before", b"after"]
+            assert [next(deliveries)[2] for _ in range(3)] == [b"before", b"after", b"last"]
 
 
 class Standby(Part):
