@@ -29,7 +29,7 @@ unit-programs: $(UNIT_BIN)
 TEST_JOBS ?= $(shell echo $$(($$(nproc) + 3)))
 SUBMAKE = $(MAKE) --no-print-directory -s -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(OPT)"
 PYTEST = WARREN_BUILD=$(BUILD_PATH) /usr/bin/python3 -m pytest -q --dist loadgroup $(PYTEST_FLAGS)
-.PHONY: check test-slow test-long asan-unit previous-release releases
+.PHONY: check test-slow test-long asan-unit previous-release
 
 # If FILES names anything but sources, such as a folder, all programs are built, so that no stale one runs.
 CHOSEN_UNIT_BIN = $(if $(filter-out $(UNIT_SRC),$(FILES)),,$(FILES:%.c=$(B)/%))
@@ -53,13 +53,13 @@ test: short-test-deps
 RUN_SLOW = $(PYTEST) -n $(TEST_JOBS) -m "long and not alone"
 LONG_UNIT_BIN = $(patsubst %.c,$(B)/%,$(shell grep -l add_long_part $(UNIT_SRC)))
 test-slow: test-deps
-	@$(SUBMAKE) releases programs $(LONG_UNIT_BIN) test-programs
+	@$(SUBMAKE) previous-release programs $(LONG_UNIT_BIN) test-programs
 	@$(RUN_SLOW)
 test-long: test-deps
-	@$(SUBMAKE) releases programs unit-programs test-programs
+	@$(SUBMAKE) previous-release programs unit-programs test-programs
 	@$(RUN_SLOW); status=$$?; $(PYTEST) -m alone && exit $$status
 test-alone: test-deps
-	@$(SUBMAKE) releases programs unit-programs test-programs
+	@$(SUBMAKE) previous-release programs unit-programs test-programs
 	@$(PYTEST) -m alone
 
 # The same tests in parts, so that the checklist can resume between them. The last part takes all other folders.
@@ -73,7 +73,7 @@ ALONE_other := $(addprefix --ignore=,$(foreach part,$(ALONE_PARTS),$(ALONE_$(par
 ALONE_TARGETS := $(addprefix test-alone-,$(ALONE_PARTS) other)
 .PHONY: $(ALONE_TARGETS)
 $(ALONE_TARGETS): test-alone-%: test-deps
-	@$(SUBMAKE) releases programs unit-programs test-programs
+	@$(SUBMAKE) previous-release programs unit-programs test-programs
 	@$(PYTEST) -m alone $(ALONE_$*)
 
 # The checklist of a release, and the steps that only it runs. FULL=1 runs every test in every build, and QUICK=1 a
@@ -90,7 +90,7 @@ test-guest: test-deps
 	@$(SUBMAKE) previous-release programs test-programs
 	@$(PYTEST) -m alone $$(grep -l '^from guest import' tests/*/test_*.py)
 test-upgrades: test-deps
-	@$(SUBMAKE) releases programs test-programs
+	@$(SUBMAKE) previous-release programs test-programs
 	@$(PYTEST) -n $(TEST_JOBS) tests/upgrade
 test-compose: test-deps
 	@$(SUBMAKE) programs
@@ -114,7 +114,7 @@ soak-protocols: test-deps
 	@$(PYTEST) -s tests/release/soak_protocols.py
 
 sanitized: test-deps
-	@$(SUBMAKE) releases $(ALL_PROGRAMS)
+	@$(SUBMAKE) previous-release $(ALL_PROGRAMS)
 	@$(PYTEST) -n $(TEST_JOBS)
 
 # A sanitizer's report needs only the function names and lines of -g1.
@@ -148,7 +148,7 @@ sim-sample:
 # A node runs faster under Clang's ThreadSanitizer than under GCC's. Even so, a cluster keeps a core busy.
 # Warnings are left to the ordinary build.
 TSAN = B=build/tsan-clang SAN=thread OPT="-O1 -g1" CC=clang WARN=-w
-tsan: releases
+tsan: previous-release
 	@tests/install-deps clang libclang-rt-dev
 	@$(MAKE) --no-print-directory $(TSAN) TEST_JOBS=$$(($$(nproc) + 1)) sanitized
 # What CI runs of that: short tests in which clients, operators and links make three workers share their work.
@@ -164,16 +164,10 @@ tsan-sample-run:
 	@WARREN_TEST_WORKERS=3 $(PYTEST) -n $$(($$(nproc) + 1)) --short --sample-key=$(SAMPLE) \
 	  $(addprefix tests/,$(TSAN_FILES))
 
-# The upgrade tests start from the programs of each release, compiled from the repository's history.
+# The upgrade tests run the previous release, compiled from the repository's history. Earlier ones are only built
+# by tests/upgrade/record_release.py.
 PREVIOUS_RELEASE := 55042441
-RELEASES := 1a3e3d4 98634b1 d8922e82 2c9fa478 bacab0d3 705f345b 4e51b21f $(PREVIOUS_RELEASE)
 previous-release: build/releases/$(PREVIOUS_RELEASE)/build/warren
-releases: $(RELEASES:%=build/releases/%/build/warren)
-# Some earlier releases need a library that this version does without.
-$(patsubst %,build/releases/%/build/warren,$(filter-out $(PREVIOUS_RELEASE),$(RELEASES))): | old-release-deps
-.PHONY: old-release-deps
-old-release-deps: deps
-	@tests/install-deps librabbitmq-dev
 build/releases/%/build/warren: | deps
 	@echo "building release $* for the upgrade tests"
 	@mkdir -p build/releases/$* && git archive -o build/releases/$*.tar $* && tar -xf build/releases/$*.tar -C build/releases/$*

@@ -186,7 +186,7 @@ bench-programs: $(BENCHES:%=$(B)/tests/bench/%)
 # The fault tests again, one at a time, with their times held against the targets. It needs a quiet machine.
 .PHONY: bench-faults
 bench-faults: test-deps
-	@$(SUBMAKE) releases programs test-programs
+	@$(SUBMAKE) previous-release programs test-programs
 	@WARREN_BENCH=1 $(PYTEST) -rP $$(grep -lE 'report_time|IS_BENCH|^from turns' tests/*/test_*.py)
 # MQTT's loads beside Mosquitto, and beside RabbitMQ with BENCH_FLAGS="--rabbitmq PORT PID".
 .PHONY: bench-mqtt

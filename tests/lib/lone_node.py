@@ -9,7 +9,7 @@ import pika
 from crashes import failed_assertions
 from namespaces import unshare
 from waiting import wait_until
-from warren import NODE_ENV, await_release_level, build
+from warren import NODE_ENV, build
 from written_log import await_written_log
 
 made = []  # Every Node so far. conftest.py removes their data.
@@ -59,7 +59,6 @@ class Node:
             assert self.process.poll() is None, self.log()
             return self.ctl("await_startup", "--timeout", "1", check=False).returncode == 0
         wait_until(is_up, f"{self.name} to start")
-        await_release_level(self.programs, self.ctl)
         return self
 
     def start(self):

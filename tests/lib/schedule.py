@@ -47,9 +47,3 @@ def pytest_collection_modifyitems(config, items):
     yield  # The tests that the marks leave out must not count.
     if config.getoption("seconds", None) is None:  # A sample with a time limit has its own order.
         longest_first(items, read_record())
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_setup(item):
-    """Lets `release_build` refuse a release that `make test` does not build, even if it is there."""
-    os.environ["WARREN_SHORT_TEST"] = "1" if is_short(item) else ""

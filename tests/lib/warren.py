@@ -12,13 +12,7 @@ top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))
 build = sandbox.BUILD
 QUORUM = {"x-queue-type": "quorum"}
 PREVIOUS_RELEASE = "55042441"  # As in tests/suites.mk.
-RELEASE_0_4 = "2c9fa478"
-RELEASE_0_5 = "bacab0d3"
-RELEASE_0_6 = "705f345b"
-RELEASE_0_7 = "4e51b21f"
 LEVEL = 10  # As in node/base/level.h.
-RELEASE_LEVELS = {"98634b1": 3, "d8922e82": 4, "2c9fa478": 5, "bacab0d3": 6, "705f345b": 7, "4e51b21f": 8,
-                  "55042441": 9}
 IS_BENCH = "WARREN_BENCH" in os.environ
 CONNECTION_LIMITS = dict(heartbeat=60, blocked_connection_timeout=LIMIT_S, socket_timeout=LIMIT_S, stack_timeout=LIMIT_S)
 NODE_ENV = {}  # What sample.py adds to the environment of every node.
@@ -53,20 +47,12 @@ def report_time(what, seconds, target_s):
     assert not IS_BENCH or seconds <= target_s, f"{what}: {seconds:.3f} s, {target_s:g} s wanted"
 
 
-def release_build(commit="1a3e3d4"):
-    """The build directory of a released commit, which `make releases` compiles from the repository's history."""
-    assert commit == PREVIOUS_RELEASE or not os.environ.get("WARREN_SHORT_TEST"), \
-        f"`make test` builds only release {PREVIOUS_RELEASE}, so a test that needs {commit} must have the mark `long`"
+def release_build(commit):
+    """The build directory of the previous release. Earlier ones have only their data (recordings.py)."""
+    assert commit == PREVIOUS_RELEASE, f"the tests build only release {PREVIOUS_RELEASE}"
     directory = os.path.join(top, "build", "releases", commit, "build")
-    assert os.path.exists(os.path.join(directory, "warren")), f"{directory} is missing: run `make releases`"
+    assert os.path.exists(os.path.join(directory, "warren")), f"{directory} is missing: run `make previous-release`"
     return directory
-
-
-def await_release_level(programs, ctl):
-    """An earlier release says that a new cluster is up before its level has risen. `ctl` runs warrenctl."""
-    level = RELEASE_LEVELS.get(os.path.basename(os.path.dirname(programs)))
-    if level:
-        wait_until(lambda: json.loads(ctl("cluster_status", "--formatter", "json").stdout)["cluster_level"] >= level, f"level {level}")
 
 
 def with_workers(conf):
@@ -105,8 +91,6 @@ class Cluster:
     def __enter__(self):
         try:
             self.do("up", self.nodes)
-            for i in range(1, self.nodes + 1):
-                await_release_level(self.env["WARREN_BUILD"], lambda *args: self.ctl(f"n{i}", *args))
         except BaseException:
             self.__exit__(*sys.exc_info())
             raise

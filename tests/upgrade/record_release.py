@@ -4,7 +4,7 @@
     tests/upgrade/record_release.py VERSION [VARIANT...]
 
 The release must be in the table of docs/reference/releases.md. It is compiled from the Git history.
-Releases up to 0.7.0 need Debian's librabbitmq-dev for that.
+Releases up to 0.7.0 may need Debian's librabbitmq-dev for that.
 """
 import argparse
 import io
