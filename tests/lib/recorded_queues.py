@@ -165,7 +165,7 @@ class WaitingLetters(Part):
 
     def check(self):
         self.await_column(self.name, "messages_dlx", self.COUNT)
-        self.ctl("clear_policy", self.name)
+        self.ctl("clear_policy", self.name, "--accept-loss")  # Later messages lose their dead-letter route.
         self.ctl("clear_policy", f"{self.name}-dead")
         self.await_column(self.name, "messages_dlx", 0)
         assert set(self.bodies(f"{self.name}-dead")) == {b"%08d" % number for number in range(self.COUNT)}
