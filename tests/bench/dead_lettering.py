@@ -45,7 +45,8 @@ def measure(nodes: Nodes, kind: str, options: argparse.Namespace) -> float:
         source.queue_declare("source", durable=True,
                              arguments={"x-queue-type": kind, **route, **STRATEGIES[options.strategy]})
         subprocess.run([BUILD / "warren-perf", "-h", nodes.uris[0], "-u", "source", "-p", "-y", "0",
-                        "-c", "1000", "-f", "persistent", "-s", str(options.size), "-C", str(options.messages)],
+                        "-c", "1000", "-f", "persistent", "-s", str(options.size),
+                        "-C", str(options.messages)],
                        check=True, stdout=subprocess.DEVNULL)
         holders = [take(near, "source", min(PREFETCH_MAX, options.messages - taken))
                    for taken in range(0, options.messages, PREFETCH_MAX)]
@@ -63,7 +64,8 @@ def measure(nodes: Nodes, kind: str, options: argparse.Namespace) -> float:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__,
+                                     formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rabbitmq", metavar="VERSION", help="such as 4.3")
     parser.add_argument("--types", nargs="+", default=["quorum", "classic"], choices=["quorum", "classic"])
     parser.add_argument("--strategy", default="default", choices=STRATEGIES,

@@ -186,7 +186,7 @@ def test_existing_queues_get_the_new_rules_when_the_level_rises():
 
             cluster.ctl("n1", "clear_global_parameter", "warren_hold_level")
             for node in "n1", "n2":
-                wait_until(lambda: cluster.json(node, "cluster_status")["cluster_level"] == LEVEL, "the level")
+                wait_until(lambda: cluster.json(node, "cluster_status")["cluster_level"] == LEVEL, "level 10")
             publish(channel, "sure", b"stays")
             wait_for_letters(cluster, "sure", 1)
             assert publish_each(channel, "full", BODIES[2:3]) == BODIES[2:3]

@@ -71,15 +71,20 @@ bool queue_forward_is_held_up(const struct queue_replica *r)
 
 // ---- outcomes ----
 
+static void plan_retry(struct queue_forwarding *w)
+{
+    if (w->retry_at == 0) {
+        w->retry_at = retry_later(&w->backoff, RETRY_FAILED, queue_service_now(w->service));
+    }
+}
+
 static void put_off(struct queue_forwarding *w, struct flight *flight, enum flight_state state,
                     const char *why)
 {
     assert(state == FLIGHT_FAILED || state == FLIGHT_OWED);
     const uint64_t now = queue_service_now(w->service);
     flight->state = state;
-    if (w->retry_at == 0) {
-        w->retry_at = retry_later(&w->backoff, RETRY_FAILED, now);
-    }
+    plan_retry(w);
     if (now >= w->warn_at) {
         w->warn_at = now + WARN_INTERVAL_NS;
         const bool is_queued = state == FLIGHT_FAILED;
@@ -405,6 +410,8 @@ static bool start_letters(struct queue_forwarding *w, struct round *round,
         flight->seen = w->round;
         if (flight->state == FLIGHT_FAILED && is_retried(round, flight)) {
             flight->state = FLIGHT_NEW;
+        } else if (flight->state == FLIGHT_FAILED) {
+            plan_retry(w);  // The letter that is tried in its place may leave without an attempt.
         }
         if (round->may_start && !round->is_waiting && flight->state == FLIGHT_NEW) {
             const bool has_awaited = flight->awaits_target;
