@@ -112,8 +112,8 @@ static const struct queue *judge_counts(struct op *op, enum rc rc, const struct 
                   "failed to perform operation on queue '%.*s' in vhost '%s' due to timeout",
                   SPAN_ARGS(op->name), op->vhost);
     } else if (failed == QUEUE_IF_EMPTY) {
-        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "queue '%.*s' in vhost '%s' not empty",
-                  SPAN_ARGS(op->name), op->vhost);
+        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "queue '%.*s' in vhost '%s' not empty%s",
+                  SPAN_ARGS(op->name), op->vhost, info->poison > 0 ? ": it keeps poison messages" : "");
     } else if (failed == QUEUE_IF_UNUSED) {
         op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "queue '%.*s' in vhost '%s' in use",
                   SPAN_ARGS(op->name), op->vhost);

@@ -181,6 +181,7 @@ enum queue_restored {
     QUEUE_RESTORED_DEFERRED = 32,  // As a retry, under the token in its headers.
     QUEUE_RESTORED_WITH_DEADLINE,  // It is ready, and the queue's TTL does not apply.
     QUEUE_RESTORED_COPY,           // Only in the log of a passive queue, and never from a session.
+    QUEUE_RESTORED_POISON,         // It is kept as a poison message at once. Needs FEATURE_LASTING_KEPT.
 };
 
 // Whether the sender of a message may publish it again because it cannot know that it has arrived. A queue takes such
@@ -333,7 +334,7 @@ enum queue_condition { QUEUE_IF_EMPTY = 1, QUEUE_IF_UNUSED = 2 };
 // The first of these conditions of a deletion that does not hold, or 0.
 static inline unsigned queue_failed_condition(unsigned conditions, const struct queue_info *info)
 {
-    if ((conditions & QUEUE_IF_EMPTY) && info->ready + info->delayed > 0) {
+    if ((conditions & QUEUE_IF_EMPTY) && info->ready + info->delayed + info->poison > 0) {
         return QUEUE_IF_EMPTY;
     }
     return info->consumers > 0 ? conditions & QUEUE_IF_UNUSED : 0;

@@ -23,7 +23,9 @@ struct probe {
 static void on_info(void *ctx, enum rc rc, const struct queue_info *info)
 {
     struct probe *p = ctx;
-    p->done(p->ctx, rc, rc == RC_OK && info->ready + info->unacked + info->delayed + info->dead_letters == 0);
+    p->done(p->ctx, rc,
+            rc == RC_OK &&
+                info->ready + info->unacked + info->delayed + info->dead_letters + info->poison == 0);
     free(p);
 }
 

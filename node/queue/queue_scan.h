@@ -18,8 +18,10 @@ enum queue_message_state {
     QUEUE_IS_UNACKED,
     QUEUE_IS_DELAYED,
     QUEUE_IS_DEAD_LETTER,
-    QUEUE_IS_KEPT,  // It has left the queue, so it is not among QUEUE_MESSAGE_STATES and is in no backup.
+    QUEUE_IS_KEPT,  // It has left the queue, so it is not among QUEUE_MESSAGE_STATES.
 };
+// A further bit for the `states` of a scan. It chooses only the poison messages among the kept ones.
+enum { QUEUE_SCAN_POISON = 1 << (QUEUE_IS_KEPT + 1) };
 enum { QUEUE_MESSAGE_STATES = QUEUE_IS_DEAD_LETTER + 1, QUEUE_SCAN_BATCH = 4096, QUEUE_SCAN_ID_BYTES = 24 };
 enum { QUEUE_SCAN_BATCH_BYTES = 1 << 20 };
 enum { QUEUE_WATCH_MS = 15000 };
@@ -35,6 +37,7 @@ struct queue_scanned {
     int64_t age_ms;                 // Since it arrived.
     int64_t left_ms;                // When a kept message left, by the wall clock; or 0.
     enum kept_reason kept_reason;   // Why it left.
+    bool is_poison;                 // It is kept because the default delivery limit has removed it.
     bool is_transient;              // A restart of its node would drop it.
     bool is_deferred;               // It is delayed under the token in its x-opt-deferral-token.
     struct stored_message message;  // Borrowed for the call.

@@ -109,7 +109,7 @@ void queue_service_nodes_changed(struct queue_service *q)
     list_each (l, &q->leading) {
         struct queue_leading *leading = list_entry(l, struct queue_leading, in_service);
         // Idle queues know no node; they look when a session opens.
-        if (queue_replica_state(leading->replica)->busy || leading->replica->wanted) {
+        if (queue_replica_state(leading->replica)->busy || leading->replica->wanted || queue_kept_is_behind_level(leading->replica)) {
             leading->nodes_at = 0;
             queue_replica_mark(leading->replica);
         }

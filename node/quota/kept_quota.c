@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Kept messages have only the part of a storage quota that the vhost's other messages leave. They are never
-// added to its use, so they cannot stop a publisher.
+// added to its use, so they cannot stop a publisher. Poison messages are the exception: they count as use,
+// and are in no census.
 //
 // Each worker's walk takes a census of the queues that it leads, and posts it to worker 0. Every node adds up
 // the same censuses, arrives at the same cut, and has its own workers apply that in their next walk.

@@ -97,7 +97,7 @@ static void on_info(void *ctx, enum rc rc, const struct queue_info *info)
     struct queue_count *n = ctx;
     const bool is_counted = rc == RC_OK && info->leader_node != 0;
     if (is_counted) {
-        n->row.messages = info->ready + info->unacked + info->delayed + info->dead_letters;
+        n->row.messages = info->ready + info->unacked + info->delayed + info->dead_letters + info->poison;
     }
     end_count(n, is_counted);
 }
@@ -146,6 +146,18 @@ static void on_position_checked(void *ctx, enum rc rc)
     }
 }
 
+// A planned promotion sets `recovered` to `copied`, because it has carried the transient messages too. A
+// quorum queue has none of those, but may have poison messages, which are never carried.
+static uint64_t recovered_of(const struct broker_queue *q, const struct copy_position *position)
+{
+    if (position->recovered != position->copied || queue_type_traits(q->type)->is_log) {
+        return position->recovered;
+    }
+    struct queue_settings settings;
+    broker_queue_settings(q, &settings);
+    return settings.is_classic ? position->recovered : 0;
+}
+
 static void count_queue(struct counting *c, const struct broker_queue *q, struct span name)
 {
     struct queue_count *n = mem_alloc(sizeof(*n));
@@ -157,7 +169,7 @@ static void count_queue(struct counting *c, const struct broker_queue *q, struct
         const bool has_lost_data =
             standby_losses_has(broker_vhost_find(c->mgmt->broker, span_str(c->vhost)), name);
         range->copied = has_lost_data ? 0 : position->copied;
-        n->position = range->recovered = position->recovered;
+        n->position = range->recovered = recovered_of(q, position);
     } else if (c->is_handed_over && q->is_durable && !exclusion_matches(&c->exclusion, name)) {
         range->copied = INT64_MAX;
     }

@@ -4,7 +4,8 @@
 #pragma once
 #include "node/standby/positions.h"
 
-// A message is uncopied if its id is above `recovered`, and is either above `copied` or transient.
+// A message is uncopied if its id is above `recovered`, and is above `copied`, transient or kept as a
+// poison message.
 struct uncopied_range {
     uint64_t copied, recovered;
     int64_t since_ms;  // Unless 0, a stream's messages from before this time were copied.

@@ -119,10 +119,14 @@ static bool wants(void *ctx, uint64_t id)
 static bool on_message(void *ctx, const struct queue_scanned *m)
 {
     struct step *s = ctx;
-    if (m->id > s->range.copied || m->is_transient) {
+    if (m->id > s->range.copied || m->is_transient || m->is_poison) {
         s->messages++;
         if (!s->only_counts) {
-            backup_message_put(&s->batch, m);
+            // A poison message is ready again, like every other message whose delivery count is lost.
+            struct queue_scanned saved = *m;
+            saved.state = m->is_poison ? QUEUE_IS_READY : m->state;
+            saved.is_poison = false;
+            backup_message_put(&s->batch, &saved);
         }
     }
     return s->batch.len < BACKUP_BATCH_BYTES;
@@ -135,6 +139,12 @@ static bool has_transient_messages(struct queue_service *queues, uint64_t group)
            status.transient > 0;
 }
 
+static bool has_poison_messages(struct queue_service *queues, uint64_t group)
+{
+    struct queue_info info;
+    return queue_replica_info(queues, group, &info, NULL) && info.poison > 0;
+}
+
 static void open_scan(void *arg)
 {
     struct step *s = arg;
@@ -142,7 +152,7 @@ static void open_scan(void *arg)
     struct queue_service *queues = c->queues(c->ctx, s->worker);
     struct queue_scan_options options = {.after = max_u64(s->range.copied, s->range.recovered),
                                          .last = UINT64_MAX,
-                                         .states = (1u << QUEUE_MESSAGE_STATES) - 1,
+                                         .states = ((1u << QUEUE_MESSAGE_STATES) - 1) | QUEUE_SCAN_POISON,
                                          .batch_bytes = BACKUP_BATCH_BYTES,
                                          .wants = wants,
                                          .each = on_message,
@@ -157,7 +167,7 @@ static void open_scan(void *arg)
                                                           .keeps_encoding = true});
         return;
     }
-    if (has_transient_messages(queues, s->group)) {
+    if (has_transient_messages(queues, s->group) || has_poison_messages(queues, s->group)) {
         options.after = s->range.recovered;
     }
     s->scan = queue_scan_open(queues, s->group, &options);

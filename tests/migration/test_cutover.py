@@ -246,7 +246,7 @@ def test_kept_messages_are_named_and_stay_in_warren(s, other, warren, options):
         assert Api(other).get(path("policies", s.vhost, "keep"))["definition"] == {"max-length": 9}
 
 
-def test_what_only_the_default_delivery_limit_keeps_is_named_and_needs_no_flag(s, other, warren):
+def test_what_only_the_default_delivery_limit_keeps_needs_the_flag_too(s, other, warren):
     s.fill(other, "q", "quorum", [0])
     s.run("--from")
     with s.channel(warren) as channel:
@@ -255,8 +255,9 @@ def test_what_only_the_default_delivery_limit_keeps_is_named_and_needs_no_flag(s
             channel.basic_reject(method.delivery_tag)
     wait_until(lambda: warren.json("n1", "list_queues", "-p", s.vhost, "messages_kept")[0]["messages_kept"])
     s.fill(warren, "q", "quorum", [1])
-    done = s.call("--to")
-    assert done.returncode == 0 and "1 kept messages" in done.stdout, done.stdout + done.stderr
+    refused = s.call("--to")
+    assert refused.returncode == 65 and "1 kept messages" in refused.stdout, refused.stdout + refused.stderr
+    s.run("--to", "--skip-unsupported")
     assert s.numbers(other, "q") == [1]
 
 

@@ -25,7 +25,7 @@ def test_kept_messages_stay_on_the_primary(pair):
     assert pair.standby.contents("q") == bodies(2)
 
 
-def test_what_the_default_limit_has_kept_stays_on_the_primary_and_stops_no_promotion(pair):
+def test_what_the_default_limit_has_kept_stops_no_promotion_but_a_failback_until_it_is_recovered(pair):
     pair.primary.queue("q")
     pair.primary.publish("", "q", b"poison", b"sound")
     pair.follow()
@@ -36,7 +36,13 @@ def test_what_the_default_limit_has_kept_stays_on_the_primary_and_stops_no_promo
     pair.promote()
     row, = pair.primary.broker.json("n1", "list_queues", "-p", pair.primary.vhost, "messages_kept")
     assert row["messages_kept"] == 1
-    assert pair.standby.contents("q") == [b"sound"]
+    assert pair.standby.counts()["q"] == 1
+    failback = ("start_standby", "--uri", pair.standby.uri(), "--overwrite")
+    assert "--accept-loss" in pair.primary.refusal(*failback)
+    for _ in range(2):
+        pair.standby.ctl("recover_standby")
+    assert pair.standby.contents("q") == [b"sound", b"poison"]
+    pair.primary.ctl(*failback)
 
 
 @pytest.mark.long

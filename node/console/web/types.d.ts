@@ -193,6 +193,7 @@ interface Queue extends Named, Flow {
     messages_dlx?: number;
     messages_by_priority?: Counts;
     messages_kept?: number;
+    messages_kept_poison?: number;
     message_bytes_kept?: number;
     kept_seconds?: number;
     dropped?: Counts;

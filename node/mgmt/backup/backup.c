@@ -4,6 +4,8 @@
 // The leader of a queue keeps a scan open between the requests, and fills the next batch while the last one
 // travels. If the scan is lost, warrenctl starts that queue again.
 #include "node/mgmt/backup/backup.h"
+#include "node/base/feature.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/free_memory.h"
@@ -26,6 +28,17 @@ const struct broker_queue *request_backup_queue(struct mgmt_request *r)
     return q;
 }
 
+int backup_cluster_version(const struct mgmt *c)
+{
+    return feature_is_enabled(FEATURE_LASTING_KEPT, broker_level(c->broker)) ? BACKUP_VERSION
+                                                                             : BACKUP_PLAIN_VERSION;
+}
+
+static bool request_has_poison(const struct mgmt_request *r)
+{
+    return json_is_true(json_object_get(r->request, "has_poison"));
+}
+
 json_t *backup_batch_answer(struct span batch, uint64_t messages, json_t *cursor)
 {
     json_t *answer =
@@ -44,6 +57,7 @@ struct export
     struct mgmt_timer idle;
     uint64_t token, group, cut;
     uint32_t worker;
+    bool has_poison;  // The version of the file has a place for poison messages.
     bool is_filling;  // What follows belongs to the queue's worker meanwhile.
     struct queue_scan *scan;
     bool is_open;
@@ -71,6 +85,14 @@ static bool on_message(void *ctx, const struct queue_scanned *m)
     return e->batch.len < BACKUP_BATCH_BYTES;
 }
 
+// A cut has the poison messages in any case.
+static bool wants_kept(void *ctx, enum kept_reason reason, int64_t left_ms)
+{
+    (void)reason;
+    (void)left_ms;
+    return ((const struct export *)ctx)->has_poison;
+}
+
 static void fill(void *arg);
 
 static void on_scan_done(void *ctx, enum rc rc)
@@ -87,16 +109,18 @@ static void fill(void *arg)
     struct export *e = arg;
     const struct mgmt_config *c = &e->mgmt->config;
     if (!e->scan) {
-        e->scan = queue_scan_open(c->queues(c->ctx, e->worker), e->group,
-                                  &(struct queue_scan_options){.last = UINT64_MAX,
-                                                               .states = MESSAGE_STATES_ALL,
-                                                               .is_whole = true,
-                                                               .keeps_group_order = true,
-                                                               .cut = e->cut,
-                                                               .has_ids = true,
-                                                               .each = on_message,
-                                                               .done = on_scan_done,
-                                                               .ctx = e});
+        e->scan =
+            queue_scan_open(c->queues(c->ctx, e->worker), e->group,
+                            &(struct queue_scan_options){.last = UINT64_MAX,
+                                                         .states = MESSAGE_STATES_ALL | QUEUE_SCAN_POISON,
+                                                         .is_whole = true,
+                                                         .keeps_group_order = true,
+                                                         .cut = e->cut,
+                                                         .has_ids = true,
+                                                         .wants_kept = wants_kept,
+                                                         .each = on_message,
+                                                         .done = on_scan_done,
+                                                         .ctx = e});
     } else if (e->is_at_ids) {
         // With messages in the batch, a limit of 0 only asks whether there are ids.
         e->has_ids = e->batch.len == 0;
@@ -184,6 +208,7 @@ static void local_backup_open(struct mgmt_request *r)
     struct export *e = mem_zalloc(sizeof(*e));
     e->mgmt = c;
     e->request = r;
+    e->has_poison = request_has_poison(r);
     e->cut = request_backup_cut(r);
     e->token = c->started_ns + ++c->exports_count;  // A token of the previous process must not match.
     e->group = strtoull(request_arg(r, 0), NULL, 10);
@@ -239,6 +264,7 @@ static void backup_read(struct mgmt_request *r)
         json_t *request = json_pack("{s:s, s:i, s:I, s:[o]}", "verb", "local_backup_open", "format",
                                     BACKUP_VERSION, "cut", (json_int_t)request_backup_cut(r), "args",
                                     json_sprintf("%llu", (unsigned long long)q->target->group));
+        json_object_set_new(request, "has_poison", json_boolean(request_has_poison(r)));
         mgmt_ask_leader(r->mgmt, q->target,
                         &(struct leader_question){.request = request, .done = pass_answer, .ctx = r});
     }
@@ -246,6 +272,7 @@ static void backup_read(struct mgmt_request *r)
 
 static void on_exported(void *ctx, json_t *document, size_t left_out)
 {
+    const struct mgmt_request *r = ctx;
     if (!document) {
         mgmt_answer(ctx, free_memory_answer_refusal());
         return;
@@ -253,7 +280,8 @@ static void on_exported(void *ctx, json_t *document, size_t left_out)
     json_object_set_new(document, "warren_exact_deadlines", json_true());
     // Only the warrenctl of 0.8.0 reads "left_out" and "has_cuts".
     mgmt_answer(ctx, json_pack("{s:i, s:o, s:i, s:I, s:b}", "exit", EXIT_OK, "object", document, "format",
-                               BACKUP_VERSION, "left_out", (json_int_t)left_out, "has_cuts", true));
+                               backup_cluster_version(r->mgmt), "left_out", (json_int_t)left_out, "has_cuts",
+                               true));
 }
 
 // Unlike export_definitions it passes a read barrier, so no queue that has confirmed a message is missing.

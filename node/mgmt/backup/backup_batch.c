@@ -6,7 +6,8 @@
 enum { KEY_HIDDEN = 0x8000, KEY_MAX = 0x7fff };
 
 // The first byte of a message.
-enum { STATE_MASK = 0x03, REASON_SHIFT = 2, REASON_MASK = 0x07, FLAG_ON_DISK = 0x80, UNUSED_BITS = 0x60 };
+enum { STATE_MASK = 0x03, REASON_SHIFT = 2, REASON_MASK = 0x07, FLAG_ON_DISK = 0x80, UNUSED_BITS = 0x40 };
+enum { FLAG_POISON = 0x20 };  // The state and the reason are 0 then.
 // The reason of a delayed message that has a deferral token.
 enum { REASON_DEFERRED = 1 };
 
@@ -17,7 +18,9 @@ static uint8_t first_byte(const struct queue_scanned *m)
         reason = REASON_DEFERRED;
     }
     const bool is_on_disk_anyway = !m->is_transient && !queue_publish_of(&m->message).is_persistent;
-    return (uint8_t)(m->state | reason << REASON_SHIFT | (is_on_disk_anyway ? FLAG_ON_DISK : 0));
+    assert(m->is_poison == (m->state == QUEUE_IS_KEPT));
+    const unsigned place = m->is_poison ? FLAG_POISON : m->state | reason << REASON_SHIFT;
+    return (uint8_t)(place | (is_on_disk_anyway ? FLAG_ON_DISK : 0));
 }
 
 void backup_message_put(struct buf *to, const struct queue_scanned *m)
@@ -65,7 +68,9 @@ bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanne
 {
     const uint8_t first = reader_u8(r);
     const unsigned state = first & STATE_MASK, reason = first >> REASON_SHIFT & REASON_MASK;
-    *out = (struct queue_scanned){.state = state_of(state, reason),
+    const bool is_poison = (first & FLAG_POISON) != 0;
+    *out = (struct queue_scanned){.state = is_poison ? QUEUE_IS_KEPT : state_of(state, reason),
+                                  .is_poison = is_poison,
                                   .reason = reason > 0 ? reason - 1 : 0,
                                   .is_transient = !(first & FLAG_ON_DISK),
                                   .is_deferred = state == QUEUE_IS_DELAYED && reason == REASON_DEFERRED,
@@ -79,9 +84,10 @@ bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanne
     m->header = reader_str32(r);
     m->annotations = reader_str32(r);
     m->body = reader_str32(r);
-    return !r->is_bad && !(first & UNUSED_BITS) && reason <= MESSAGE_DEATH_REASONS && out->ttl_ms >= -1 &&
-           out->due_ms >= 0 && m->routing_keys_count > 0 && m->routing_keys[0].len <= UINT8_MAX &&
-           m->exchange.len <= UINT8_MAX && m->body.len <= LIMIT_MESSAGE_BYTES_MAX;
+    return !r->is_bad && !(first & UNUSED_BITS) && !(is_poison && (state != 0 || reason != 0)) &&
+           reason <= MESSAGE_DEATH_REASONS && out->ttl_ms >= -1 && out->due_ms >= 0 &&
+           m->routing_keys_count > 0 && m->routing_keys[0].len <= UINT8_MAX && m->exchange.len <= UINT8_MAX &&
+           m->body.len <= LIMIT_MESSAGE_BYTES_MAX;
 }
 
 bool backup_parts_count(enum queue_type type, struct span batch, uint64_t parts, uint64_t *messages)
@@ -124,6 +130,7 @@ bool backup_batch_check(struct span batch, enum backup_content content, struct b
         is_valid = backup_message_read(&r, &keys, &m) && message_header_check(m.message.header) == RC_OK &&
                    table_check(m.message.annotations) == RC_OK;
         counts->dead_letters += m.state == QUEUE_IS_DEAD_LETTER;
+        counts->poison += m.is_poison;
     }
     buf_deinit(&keys);
     return is_valid;

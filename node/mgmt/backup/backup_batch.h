@@ -10,10 +10,14 @@
 enum { BACKUP_BATCH_BYTES = 896 << 10 };
 
 // The version of the format. Each version only adds to the one before, so one reader takes them all.
-enum { BACKUP_VERSION = 5 };
+enum {
+    BACKUP_PLAIN_VERSION = 5,  // What is written below FEATURE_LASTING_KEPT.
+    BACKUP_VERSION = 6,        // It may hold poison messages.
+};
 
 enum backup_content { BACKUP_OF_MESSAGES, BACKUP_OF_CHUNKS, BACKUP_OF_IDS };
 
+// Of the kept messages, it takes only poison messages.
 void backup_message_put(struct buf *to, const struct queue_scanned *m);
 // Reads the next message, without an id. Its routing keys are kept in `keys`, which is overwritten. Returns
 // false if it is malformed.
@@ -22,7 +26,7 @@ MUST_USE bool backup_message_read(struct reader *r, struct buf *keys, struct que
 
 struct backup_counts {
     uint64_t messages;
-    uint64_t dead_letters;  // They are among `messages` too.
+    uint64_t dead_letters, poison;  // They are among `messages` too.
 };
 // Checks a whole batch, and adds what it holds to the counts.
 MUST_USE bool backup_batch_check(struct span batch, enum backup_content content,

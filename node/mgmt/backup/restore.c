@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The node's side of `warrenctl restore`: what a queue holds, deleting what is to be replaced, and
 // appending one batch to a queue.
+#include "node/base/feature.h"
 #include "node/mgmt/backup/backup.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/messages/appender.h"
@@ -42,6 +43,7 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
                               (json_int_t)info->counters.dropped[QUEUE_DROP_MAXLEN], "dropped_undelivered",
                               (json_int_t)info->counters.dropped[QUEUE_DROP_DELIVERY_LIMIT]));
         json_object_set_new(answer, "kept", json_integer((json_int_t)info->kept));
+        json_object_set_new(answer, "poison", json_integer((json_int_t)info->poison));
         mgmt_answer(p->request, answer);
     } else {
         refuse_probe(p->request, rc);
@@ -140,6 +142,9 @@ static bool is_overdue(const struct queue_scanned *m)
 // RabbitMQ does not apply a TTL to the messages that are older than it, so they can have more time left.
 static uint8_t restored_as(const struct queue_scanned *m, bool keeps_deadlines)
 {
+    if (m->is_poison) {
+        return QUEUE_RESTORED_POISON;
+    }
     if (m->is_deferred) {
         return QUEUE_RESTORED_DEFERRED;
     }
@@ -252,6 +257,9 @@ static void restore_write(struct mgmt_request *r)
                                  "publishing is blocked by a memory or disk alarm", "again", true));
     } else if (batch.len == 0 || !is_valid(q, batch, content, &counts)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another type of queue");
+    } else if (counts.poison > 0 && backup_cluster_version(r->mgmt) < BACKUP_VERSION) {
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "poison messages need cluster level %u",
+                  feature_level(FEATURE_LASTING_KEPT));
     } else if (content == BACKUP_OF_CHUNKS) {
         write_parts(r, q, batch);
     } else {

@@ -342,7 +342,7 @@ static bool bounds_poison(const struct comparison *c)
     return feature_is_enabled(FEATURE_LASTING_KEPT, c->level) &&
            (queue_limit_is_lower(after->ttl_ms, before->ttl_ms) ||
             (queue_limit_is_lower(after->max_length, before->max_length) &&
-             (!f || queue_limit_is_exceeded(after->max_length, f[STAT_KEPT]))) ||
+             (!f || queue_limit_is_exceeded(after->max_length, f[STAT_POISON]))) ||
             (queue_limit_is_lower(after->max_bytes, before->max_bytes) &&
              (!f || queue_limit_is_exceeded(after->max_bytes, f[STAT_KEPT_BYTES]))));
 }
@@ -350,7 +350,7 @@ static bool bounds_poison(const struct comparison *c)
 static void check_kept(struct comparison *c)
 {
     const struct queue_rules *before = &c->before.rules, *after = &c->after.rules;
-    const bool is_removed = !c->before.keeps &&
+    const bool is_removed = (!c->before.keeps || may_have(c, STAT_POISON)) &&
                             queue_type_traits(c->change->queue->type)->has_delivery_counts &&
                             bounds_poison(c);
     const bool is_at_risk =
@@ -359,7 +359,8 @@ static void check_kept(struct comparison *c)
     if (!is_removed && !is_at_risk) {
         return;
     }
-    const uint64_t kept = c->figures ? c->figures[STAT_KEPT] : 0;
+    const uint64_t kept =
+        c->figures ? c->figures[c->before.keeps && !is_at_risk ? STAT_POISON : STAT_KEPT] : 0;
     if (c->figures) {
         buf_printf(remark(c), "Up to %llu kept messages are deleted.", (unsigned long long)kept);
     } else if (!c->loss.removes) {

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // doctor's rules for queues and streams. Queues with the same problem make one finding, which names the first
 // of them.
+#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/broker/nodes.h"
 #include "node/broker/placement/replicas.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/broker/policies/mirrors.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/cluster/zones.h"
@@ -44,6 +46,7 @@ enum problem {
     TRANSIENT_MIRRORS,
     DROPPING,
     KEPT_AT_LIMIT,
+    POISON,
     PAUSED,
     POLICY_TIE,
     PROBLEMS
@@ -137,6 +140,10 @@ static const struct rule {
                        "find out why consumers failed on them", .inspect_verb = "browse --reason dropped",
                        .when = "once that is repaired, bring them back",
                        .last_verb = "replay --reason dropped"},
+    [POISON] = {SEVERITY_WARNING, CHECK_DROPPED_MESSAGES,
+                "Messages have left at the default delivery limit, and are kept for you to replay or delete",
+                "find out why consumers failed on them", .inspect_verb = "browse --reason dropped",
+                .when = "once that is repaired, bring them back", .last_verb = "replay --reason dropped"},
     [PAUSED] = {SEVERITY_NOTE, CHECK_QUEUE_PAUSED, "Paused by an operator, so consumers get no messages",
                 "resume it when the reason for the pause is gone", .verb = "resume_queue"},
     [POLICY_TIE] = {SEVERITY_NOTE, CHECK_POLICY_TIE,
@@ -315,6 +322,18 @@ static bool check_mirrors(struct examination *e, const struct broker_queue *q, c
     return asked.replicas > 0;
 }
 
+// The count of such a queue's drops outlasts the replay or the deletion of its poison messages.
+static bool keeps_poison(const struct doctor *d, const struct broker_queue *q)
+{
+    struct queue_settings settings;
+    struct queue_rules own;
+    broker_queue_settings(q, &settings);
+    broker_queue_rules(q, &own);
+    settings.rules = &own;
+    return queue_settings_have_default_limit(&settings) &&
+           feature_is_enabled(FEATURE_LASTING_KEPT, broker_level(d->request->mgmt->broker));
+}
+
 static void check_queue(void *ctx, const struct broker_queue *q)
 {
     struct examination *e = ctx;
@@ -359,7 +378,9 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     note_if(e, PAUSED, q, s.values[STAT_PAUSED_UNTIL_MS] != 0);
     growth_add_queue(e->growth, e->vhost, q, &s);
     quota_check_add_queue(e->quotas, e->vhost, q, &s);
-    const bool has_met_limit = dropped[QUEUE_DROP_DELIVERY_LIMIT] > 0, has_kept = s.values[STAT_KEPT] > 0;
+    note_if(e, POISON, q, s.values[STAT_POISON] > 0);
+    const bool has_met_limit = dropped[QUEUE_DROP_DELIVERY_LIMIT] > 0 && !keeps_poison(d, q);
+    const bool has_kept = s.values[STAT_KEPT] > s.values[STAT_POISON];
     note_if(e, DROPPING, q, (has_met_limit && !has_kept) || dropped[QUEUE_DROP_DEAD_LETTER_LOST] > 0);
     note_if(e, KEPT_AT_LIMIT, q, has_met_limit && has_kept);
     if (is_replicated && m.voters > 1) {
@@ -582,8 +603,8 @@ void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d))
     map_init_u64(&e->leaderless);
     const struct queue_stats_wanted wanted = {
         .mask = STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_READY_BYTES, 1) | STAT_BITS(STAT_DELAYED, 1) |
-                STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DROPPED, QUEUE_DROPS) |
-                STAT_BITS(STAT_KEPT, 1) | growth_stats_mask() | quota_check_stats_mask(),
+                STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DROPPED, QUEUE_DROPS) | STAT(KEPT) |
+                STAT(POISON) | growth_stats_mask() | quota_check_stats_mask(),
         .group = d->group,
         .window_ms = d->window_ms};
     queue_stats_collect(d->request, &wanted, on_stats, e);

@@ -10,7 +10,7 @@
 enum { LARGEST_MAX = 3 };
 
 // What fills a vhost.
-enum content { CONSUMABLE, DELAYED, STREAMS, DEAD_LETTERS, DELETED_QUEUES, CONTENTS };
+enum content { CONSUMABLE, DELAYED, STREAMS, DEAD_LETTERS, POISON, DELETED_QUEUES, CONTENTS };
 static const struct {
     const char *name, *advice, *columns;
 } KINDS[CONTENTS] = {
@@ -26,6 +26,10 @@ static const struct {
     [DEAD_LETTERS] = {"dead letters that wait for their target",
                       "give the dead letters a target that takes them, or raise the quota with set_quota",
                       "messages_dlx"},
+    [POISON] = {"poison messages, which are kept until an operator replays or deletes them",
+                "replay them, or delete them with delete_messages --reason dropped, or raise the quota with "
+                "set_quota; a purge leaves them",
+                "messages_kept_poison"},
     [DELETED_QUEUES] = {"in no queue now, like the dead letters of deleted queues that wait for their target",
                         "make room in the target or start its node, or raise the quota with set_quota; the "
                         "log names the deleted queues",
@@ -81,7 +85,7 @@ stat_set quota_check_stats_mask(void)
 {
     return STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_UNACKED, 1) | STAT_BITS(STAT_DELAYED, 1) |
            STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_READY_BYTES, 1) |
-           STAT_BITS(STAT_UNACKED_BYTES, 1) | STAT_BITS(STAT_QUOTA_BYTES, 1);
+           STAT_BITS(STAT_UNACKED_BYTES, 1) | STAT_BITS(STAT_QUOTA_BYTES, 1) | STAT(POISON);
 }
 
 static uint64_t size_of(const struct broker_queue *q, const struct queue_stats *s, enum quota_key key)
@@ -94,7 +98,7 @@ static uint64_t size_of(const struct broker_queue *q, const struct queue_stats *
         return 0;
     }
     return s->values[STAT_READY] + s->values[STAT_UNACKED] + s->values[STAT_DELAYED] +
-           s->values[STAT_DEAD_LETTERS];
+           s->values[STAT_DEAD_LETTERS] + s->values[STAT_POISON];
 }
 
 static void add_contents(struct full_vhost *v, const struct broker_queue *q, const uint64_t *values,
@@ -109,8 +113,11 @@ static void add_contents(struct full_vhost *v, const struct broker_queue *q, con
         consumable = values[STAT_READY_BYTES] + values[STAT_UNACKED_BYTES];
     }
     v->contents[CONSUMABLE] += consumable;
-    v->contents[values[STAT_DEAD_LETTERS] > values[STAT_DELAYED] ? DEAD_LETTERS : DELAYED] +=
-        size - consumable;
+    enum content rest = values[STAT_DEAD_LETTERS] > values[STAT_DELAYED] ? DEAD_LETTERS : DELAYED;
+    if (values[STAT_POISON] > max_u64(values[STAT_DEAD_LETTERS], values[STAT_DELAYED])) {
+        rest = POISON;
+    }
+    v->contents[rest] += size - consumable;
 }
 
 // What the quota counts and no queue has is taken to belong to deleted ones.

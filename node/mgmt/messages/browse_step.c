@@ -49,6 +49,7 @@ struct step {
     struct body_search bodies;
     json_t *messages;              // NULL unless it lists them.
     struct buf ids;                // To be removed, or of the copies that a replay has sent in this batch.
+    struct buf poison_ids;         // The poison messages among those of a replay, ascending.
     struct buf records;            // What it has read for unload_messages.
     uint64_t tail, began_ms;       // As in struct message_job.
     uint64_t unconfirmed_id;       // The first message whose copy a replay could not store, or 0.
@@ -58,6 +59,7 @@ struct step {
     uint64_t most_bytes;           // Of a replay's copies.
     int64_t history_ms;            // As in struct message_job.
     uint64_t kept;                 // How many messages the queue keeps.
+    uint64_t kept_by_policy;       // Those of them that are no poison messages.
     uint64_t searched, matched, copied, repeated, skipped, undecoded, shown_bytes;
     bool is_seeking;              // It passes the ids of a queue once, to find where the last `tail` begin.
     struct deque newest;          // The last `tail` ids so far.
@@ -151,12 +153,13 @@ static json_t *result_of(struct step *s)
     put_number(result, "began", s->began_ms);
     put_number(result, "searched", s->searched);
     put_number(result, "matched", s->matched);
-    put_number(result, "removed", removed_count(s));
+    put_number(result, "removed", is_replay(s) ? 0 : removed_count(s));  // A replay counts only its copies.
     put_number(result, "copied", s->copied);
     put_number(result, "repeated", s->repeated);
     put_number(result, "undecoded", s->undecoded);
     put_number(result, "history", (uint64_t)s->history_ms);
     put_number(result, "kept", s->kept);
+    put_number(result, "kept_by_policy", s->kept_by_policy);
     put_number(result, "skipped", s->skipped);
     put_number(result, "shown_bytes", s->shown_bytes);
     put_number(result, "unreadable", unreadable_count(s));
@@ -201,6 +204,7 @@ static void finish(struct step *s, enum rc rc)
     }
     json_decref(s->messages);
     buf_deinit(&s->ids);
+    buf_deinit(&s->poison_ids);
     deque_deinit(&s->newest);
     message_filter_deinit(&s->filter);
     post(s, 0, send_answer);
@@ -343,6 +347,9 @@ static enum mover_outcome copy_message(struct step *s, const struct queue_scanne
     const enum mover_outcome outcome = mover_replay(s->mover, m);
     if (outcome == MOVER_TAKEN && s->action == MESSAGES_REPLAY) {
         buf_u64(&s->ids, m->id);
+        if (m->is_poison) {
+            buf_u64(&s->poison_ids, m->id);
+        }
     }
     return outcome;
 }
@@ -414,6 +421,14 @@ static void open_log(struct step *s, struct queue_service *queues, const struct 
     s->log = log_scan_open(queues, s->group, &options);
 }
 
+// Two replays must not both copy a poison message before either has removed it.
+static bool replays_poison(const struct step *s, struct queue_service *queues)
+{
+    struct queue_info info;
+    return s->action == MESSAGES_REPLAY && queue_replica_info(queues, s->group, &info, NULL) &&
+           info.poison > 0;
+}
+
 static void open_scan(struct step *s, uint32_t ordered_max)
 {
     struct queue_service *queues = s->config->queues(s->config->ctx, s->worker);
@@ -433,7 +448,7 @@ static void open_scan(struct step *s, uint32_t ordered_max)
         .ordered_max = ordered_max,
         // A batch that changes something waits for a commit, so it is large.
         .batch_bytes = removes || s->action == MESSAGES_REPLAY ? QUEUE_SCAN_BATCH_BYTES : SEARCH_BATCH_BYTES,
-        .will_remove = removes,
+        .will_remove = removes || replays_poison(s, queues),
         .wants = wants,
         .wants_kept = follows ? NULL : wants_kept,
         .each = on_message,
@@ -502,7 +517,8 @@ static void read_on(struct step *s)
     }
 }
 
-// A replay has one target, so its copies are confirmed in the order in which they were sent.
+// A replay has one target, so its copies are confirmed in the order in which they were sent. It leaves
+// the poison messages whose copies are confirmed in s->ids, since nothing else would ever remove them.
 static void count_copies(struct step *s)
 {
     struct buf confirmed = {0};
@@ -520,18 +536,19 @@ static void count_copies(struct step *s)
     s->copied += confirmed.len / sizeof(uint64_t);
     s->repeated += confirmed.len / sizeof(uint64_t) - in_order;
     s->ids.len = 0;
+    const size_t poison_count = s->poison_ids.len / sizeof(uint64_t);
+    for (struct reader r = reader_of(buf_span(&confirmed)); poison_count > 0 && reader_left(&r) > 0;) {
+        const uint64_t id = reader_u64(&r);
+        if (bsearch(&id, s->poison_ids.ptr, poison_count, sizeof(id), message_id_compare)) {
+            buf_u64(&s->ids, id);
+        }
+    }
+    s->poison_ids.len = 0;
     buf_deinit(&confirmed);
 }
 
-static void end_batch(struct step *s)
+static void remove_chosen(struct step *s)
 {
-    if (s->action == MESSAGES_REPLAY) {
-        count_copies(s);
-    } else if (s->mover) {
-        const size_t before = s->ids.len;
-        mover_take_confirmed(s->mover, &s->ids);
-        s->copied += (s->ids.len - before) / sizeof(uint64_t);
-    }
     const size_t count = s->ids.len / sizeof(uint64_t);
     if (count == 0) {
         read_on(s);
@@ -543,6 +560,18 @@ static void end_batch(struct step *s)
                       s->action == MESSAGES_MOVE);
 }
 
+static void end_batch(struct step *s)
+{
+    if (s->action == MESSAGES_REPLAY) {
+        count_copies(s);
+    } else if (s->mover) {
+        const size_t before = s->ids.len;
+        mover_take_confirmed(s->mover, &s->ids);
+        s->copied += (s->ids.len - before) / sizeof(uint64_t);
+    }
+    remove_chosen(s);
+}
+
 // The queue's account tells whether any message has left it without being among the kept ones now.
 static void check_kept_history(struct step *s)
 {
@@ -551,6 +580,7 @@ static void check_kept_history(struct step *s)
         return;
     }
     s->kept = max_u64(s->kept, info.kept);
+    s->kept_by_policy = max_u64(s->kept_by_policy, info.kept - info.poison);
     if (s->filter.since_ms == INT64_MIN || !(s->filter.states & MESSAGE_STATES_KEPT)) {
         return;
     }
@@ -600,7 +630,7 @@ static void advance(void *arg)
         return;
     }
     if (s->phase == REMOVING && s->rc == RC_FULL) {
-        end_batch(s);
+        remove_chosen(s);
     } else if (s->rc != RC_OK && s->rc != RC_MORE) {
         finish(s, s->rc);
     } else if (s->phase == READING) {

@@ -100,13 +100,14 @@ static json_int_t lost_count(const struct message_change *c)
 
 // ---- the quota ----
 
-// A replay is the one way in which a user can multiply messages without publishing. Returns NULL if no quota
-// holds it back.
+// A replay is the one way in which a user can multiply messages without publishing. Poison messages count
+// already, and are only moved. Returns NULL if no quota holds it back.
 static const struct broker_quota *quota_of(const struct message_change *c)
 {
     struct mgmt_request *r = c->job.request;
     const bool is_replay = c->action == MESSAGES_REPLAY || c->action == MESSAGES_PLAN_REPLAY;
-    if (!is_replay || request_has_access(r, MGMT_ADMINISTRATOR)) {
+    const bool only_moves = !c->job.is_log && !c->job.keeps_messages && c->job.copying_steps == 0;
+    if (!is_replay || only_moves || request_has_access(r, MGMT_ADMINISTRATOR)) {
         return NULL;
     }
     const struct broker_quota *q =
@@ -251,7 +252,7 @@ static const struct total {
     }
     TOTAL(job.searched),  TOTAL(job.matched), TOTAL(job.skipped),    TOTAL(job.unreadable),
     TOTAL(job.undecoded), TOTAL(removed),     TOTAL(copied),         TOTAL(copied_bytes),
-    TOTAL(counted),       TOTAL(waited_ms),   TOTAL(job.history_ms),
+    TOTAL(counted),       TOTAL(waited_ms),   TOTAL(job.history_ms), TOTAL(job.copying_steps),
 #undef TOTAL
 };
 enum { TOTALS = sizeof(totals) / sizeof(totals[0]) };

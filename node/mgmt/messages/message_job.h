@@ -27,11 +27,11 @@ struct message_job {
     bool has_kept;  // A step has seen kept messages. The default delivery limit keeps some without a policy.
     const char *destination;  // NULL for a redrive, and for a replay into the same queue.
     bool is_destination_log;
-    bool spares_kept;           // A deletion by ids passes over kept messages.
-    bool skips_copies;          // A replay passes over the copies that replays of this queue have made.
-    uint64_t after, last;       // As the scan has them, so that they are one above a stream's offsets.
-    uint64_t tail;              // As in struct log_scan_options.
-    uint64_t began_ms;          // The queue's time at the first step, or 0.
+    bool spares_kept;      // A deletion by ids passes over kept messages.
+    bool skips_copies;     // A replay passes over the copies that replays of this queue have made.
+    uint64_t after, last;  // As the scan has them, so that they are one above a stream's offsets.
+    uint64_t tail;         // As in struct log_scan_options.
+    uint64_t began_ms;     // The queue's time at the first step, or 0.
     bool is_at_end;
 
     // These add up over all steps and queues.
@@ -39,7 +39,8 @@ struct message_job {
     json_t *skip_reason;
     json_t *extent;  // Of a stream: "first_offset" and "end_offset".
     json_int_t searched, matched, skipped, unreadable, undecoded, shown_bytes;
-    json_int_t history_ms;  // Unless 0, messages from between --since and this time are no longer there.
+    json_int_t copying_steps;  // So many have seen kept messages that a replay copies and does not move.
+    json_int_t history_ms;     // Unless 0, messages from between --since and this time are no longer there.
 
     json_t *result;  // The leader's, while `done` runs after message_job_step. NULL if there is none.
     bool is_single_step;

@@ -12,7 +12,7 @@ static void write_continuation(const struct message_change *c, struct buf *text)
     json_decref(bounds);
 }
 
-// The originals stay, so a replay that is simply run again would copy them all again.
+// What a policy or a stream keeps stays, so a replay that is simply run again would copy it all again.
 static void advise(const struct message_change *c, struct buf *text)
 {
     if (c->job.action == MESSAGES_REPLAY && c->job.after > 0) {
@@ -102,7 +102,8 @@ static const struct mgmt_op ops[] = {
      .usage = USAGE,
      .help =
          "Enqueues copies of the chosen messages that a queue has kept, or that a stream holds. They come in "
-         "their first order, and have the header x-replayed-from. A stream needs --to. The replay stops "
+         "their first order, and have the header x-replayed-from. What the default delivery limit has "
+         "removed is no longer kept once its copy is stored. A stream needs --to. The replay stops "
          "before its target would drop messages, unless --accept-loss is given. --after and --bounds "
          "continue one that has stopped.",
      .access = MGMT_MANAGEMENT,

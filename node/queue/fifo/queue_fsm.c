@@ -345,7 +345,7 @@ static void apply_configure(struct queue_fsm *f, uint64_t index, const struct qu
 static void delete_if_allowed(struct queue_fsm *f, const struct queue_command *c)
 {
     const struct queue_extra *extra = queue_fsm_extra(f);
-    const bool is_empty = f->ready_count + extra->delayed.count + extra->schedule.count == 0;
+    const bool is_empty = f->ready_count + extra->delayed.count + extra->schedule.count + queue_keep_poison_load(f).count == 0;
     const bool is_unused = !f->busy || f->busy->attached_count == 0;
     if ((is_empty || !c->conditions.if_empty) && (is_unused || !c->conditions.if_unused)) {
         queue_fsm_make_extra(f)->is_deleted = true;
@@ -430,6 +430,9 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
     }
     if (queue_fsm_has_search(f) && feature_is_enabled(FEATURE_POISON_BLAME, f->command_level)) {
         queue_search_clear(f);
+    }
+    if (queue_fsm_kept(f)) {
+        queue_keep_begin_command(f);
     }
     queue_account_begin_command(f);
     // Only a restart, which has no cluster level of its own, leaves such a queue with too many ready messages.

@@ -22,8 +22,8 @@ enum {
 static bool has_default_limit(const struct queue_fsm *f)
 {
     const struct queue_settings *s = &f->settings;
-    return s->delivery_limit == QUEUE_DELIVERY_LIMIT_DEFAULT && !queue_rules_of(s)->has_own_limit &&
-           s->dead_lettering == QUEUE_DEAD_LETTER_NONE && !queue_fsm_is_passive(f);
+    return queue_settings_have_default_limit(s) && s->dead_lettering == QUEUE_DEAD_LETTER_NONE &&
+           !queue_fsm_is_passive(f);
 }
 
 bool queue_fsm_spares_bystanders(const struct queue_fsm *f)

@@ -59,7 +59,11 @@ void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death)
     assert(death.reason < MESSAGE_DEATH_REASONS);
     if (f->settings.dead_lettering == QUEUE_DEAD_LETTER_NONE) {
         queue_fsm_count_drops(f, (enum queue_drop)death.reason, 1);
-        queue_keep_dead(f, ref, death);
+        if (queue_keep_takes_poison(f, death, &f->settings)) {
+            queue_keep_poison(f, ref);
+        } else {
+            queue_keep_dead(f, ref, death);
+        }
         queue_fsm_drop(f, ref);
         return;
     }
@@ -217,34 +221,34 @@ uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes)
     return removed;
 }
 
-// No target has taken the letter at this position of the window. Nobody has asked for its loss if the default
-// delivery limit removed it.
-static void keep_if_unasked(struct queue_fsm *f, uint32_t position)
+// No target has taken these letters. Nobody has asked for the loss of those that the default delivery limit
+// removed, so they leave as they would from a queue without a dead-letter exchange.
+static void keep_untaken_poison(struct queue_fsm *f, struct span indexes)
 {
-    const struct queue_dead_letter letter = f->extra->window[position];
-    if (feature_is_enabled(FEATURE_LASTING_KEPT, f->command_level) &&
-        letter.death.reason == MESSAGE_DELIVERY_LIMIT &&
-        queue_settings_have_default_limit(queue_fsm_dead_settings(f, position))) {
-        queue_keep_without_policy(f, letter.ref);
+    struct queue_extra *extra = f->extra;
+    if (!extra || indexes.len == 0) {
+        return;
     }
-}
-
-static void note_untaken(struct queue_fsm *f, struct span indexes)
-{
-    const struct queue_extra *extra = queue_fsm_extra(f);
-    uint32_t next = 0;
+    uint32_t next = 0, removed = 0;
     for (struct reader r = reader_of(indexes); reader_left(&r) > 0;) {
-        const uint32_t position = find_in_window(extra, reader_u64(&r), next);
-        if (position < extra->window_count) {
-            keep_if_unasked(f, position);
-            next = position + 1;
+        const uint32_t i = find_in_window(extra, reader_u64(&r), next);
+        if (i == extra->window_count) {
+            continue;
         }
+        if (queue_keep_takes_poison(f, extra->window[i].death, queue_fsm_dead_settings(f, i - removed))) {
+            leave_former(extra, i - removed++);
+            queue_keep_poison(f, extra->window[i].ref);
+            drop_letter(f, &extra->window[i]);
+        }
+        next = i + 1;
     }
+    refill_window(extra);
+    queue_fsm_count_drops(f, QUEUE_DROP_DELIVERY_LIMIT, removed);
 }
 
 void queue_dead_forwarded(struct queue_fsm *f, const struct queue_command *c)
 {
-    note_untaken(f, c->forwarded.untaken);
+    keep_untaken_poison(f, c->forwarded.untaken);
     queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, c->forwarded.lost);
     queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_CYCLE, c->forwarded.cycles);
     queue_account_count_forwarded(f, queue_fsm_remove_dead(f, c->forwarded.indexes));

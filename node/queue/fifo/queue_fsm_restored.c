@@ -7,6 +7,7 @@
 // message that leaves in another way, and ends when a limit is lowered. The deliveries that a stop of a node
 // or a vhost takes back get the same allowance.
 #include "node/message/delivery_time.h"
+#include "node/queue/fifo/kept/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 
@@ -40,6 +41,12 @@ void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority,
 {
     const struct queue_enqueue_wire *e = &c->enqueue.fixed;
     const struct queue_settings *s = &f->settings;
+    if (e->restored == QUEUE_RESTORED_POISON) {
+        queue_fsm_count_drops(f, QUEUE_DROP_DELIVERY_LIMIT, 1);  // It was counted as stored.
+        queue_keep_poison(f, ref);
+        queue_fsm_drop(f, ref);
+        return;
+    }
     const int reason = e->restored - QUEUE_RESTORED_DEAD_LETTER;
     if (reason >= 0 && reason < MESSAGE_DEATH_REASONS && s->dead_lettering != QUEUE_DEAD_LETTER_NONE) {
         queue_fsm_die(f, ref, (struct queue_death){.reason = (uint8_t)reason});

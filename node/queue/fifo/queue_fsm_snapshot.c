@@ -499,6 +499,8 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return kept_restore_state(r->fsm, &in);
     case QUEUE_TAG_KEPT_MESSAGES:
         return kept_restore_messages(r->fsm, &in);
+    case QUEUE_TAG_KEPT_POISON:
+        return kept_restore_poison(r->fsm, &in);
     case QUEUE_TAG_PACE:
         return queue_pace_restore(r->fsm, &in);
     case QUEUE_TAG_DELETED:

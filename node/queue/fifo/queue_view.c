@@ -78,7 +78,7 @@ static void add_returned(const struct builder *b, struct queue_returned m, enum 
                                  .failed = m.failed,
                                  .expires_at = m.terms.expires_at,
                                  .due_at = due_at & QUEUE_TIME_MAX,
-                                 .state = state & 0xf});
+                                 .state = state & 0x7});
 }
 
 static void add_scheduled(const struct builder *b, struct queue_scheduled m)
@@ -196,9 +196,10 @@ void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const stru
         add_bucket(&b, bucket, QUEUE_IS_READY);
     }
     v->count += queue_group_lane_open(&v->grouped, f, &options, add_returned_to_group, &b);
-    if ((o->states >> QUEUE_IS_KEPT & 1) && !o->has_group) {
-        v->kept = kept_lane_open(f, o->after);
-        v->count += queue_keep_live_count(f);
+    const bool has_all_kept = o->states >> QUEUE_IS_KEPT & 1;
+    if ((has_all_kept || (o->states & QUEUE_SCAN_POISON)) && !o->has_group) {
+        v->kept = kept_lane_open(f, o->after, !has_all_kept);
+        v->count += has_all_kept ? queue_keep_live_count(f) : queue_keep_poison_load(f).count;
     }
     if (v->grouped.is_cut_short) {
         v->last = options.after;
@@ -254,10 +255,13 @@ static uint64_t lane_head(const struct queue_view *v, struct lane *lane)
     return UINT64_MAX;
 }
 
-static struct queue_viewed viewed_kept(struct kept_message m)
+static struct queue_viewed pop_kept(struct kept_lane *l)
 {
+    bool is_poison;
+    const struct kept_message m = kept_lane_pop(l, &is_poison);
     return (struct queue_viewed){.ref = queue_ref_make(m.index, m.size),
                                  .due_at = m.left_at & QUEUE_TIME_MAX,
+                                 .is_poison = is_poison,
                                  .state = QUEUE_IS_KEPT,
                                  .reason = m.reason & 0xf};
 }
@@ -279,7 +283,7 @@ bool queue_view_next(struct queue_view *v, struct queue_viewed *out)
     lowest = min_u64(lowest, queue_group_lane_next(&v->grouped));
     const uint64_t next_kept = kept_lane_next(v->kept);
     if (next_kept < lowest && next_kept <= v->last) {
-        *out = viewed_kept(kept_lane_pop(v->kept));
+        *out = pop_kept(v->kept);
         v->count--;
         return true;
     }

@@ -67,7 +67,7 @@ enum rc queue_delete_ask(struct queue_replica *r, uint8_t conditions, struct que
         // Nothing that has happened since may make the asker report a refusal.
         info->consumers = 0;
         if (conditions & QUEUE_IF_EMPTY) {
-            info->ready = info->delayed = 0;
+            info->ready = info->delayed = info->poison = 0;
         }
         return RC_OK;
     }

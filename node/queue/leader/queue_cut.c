@@ -93,7 +93,8 @@ static struct part *part_add(struct cut *cut, struct queue_replica *r, enum part
     map_put(&cut->parts, r->group, p);
     if (state == PART_COLLECTING) {
         const struct queue_scan_options all = {.last = UINT64_MAX,
-                                               .states = ~(1u << QUEUE_IS_KEPT),
+                                               .states =
+                                                   ((1u << QUEUE_MESSAGE_STATES) - 1) | QUEUE_SCAN_POISON,
                                                .is_whole = true,
                                                .keeps_group_order = true};
         queue_view_init(&p->contents.view, queue_replica_state(r), &all);

@@ -5,7 +5,9 @@
 // can be reached, the first member whose node is running. Dead letters are lost only in the second case,
 // because a leader still forwards them.
 #include "node/base/log.h"
+#include "node/queue/fifo/kept/queue_fsm_keep.h"
 #include "node/queue/leader/queue_leader.h"
+#include <stdio.h>
 
 static bool is_running(const struct queue_service *q, uint32_t node)
 {
@@ -54,16 +56,21 @@ void queue_deleted_report(const struct queue_replica *r)
     const struct queue_extra *extra = queue_fsm_extra(f);
     const uint64_t delayed = extra->delayed.count + extra->schedule.count;
     const uint64_t dead_letters = r->leading ? 0 : queue_fsm_dead_count(f);
-    const uint64_t count = f->ready_count + f->unacked_count + delayed + dead_letters;
+    const uint64_t poison = queue_keep_poison_load(f).count;
+    const uint64_t count = f->ready_count + f->unacked_count + delayed + dead_letters + poison;
     if (count == 0 || reporting_node(r) != r->service->config.node_id) {
         return;
     }
     const enum queue_deletion cause = cause_of(r);
     r->service->metrics.deleted[f->settings.is_classic][cause] += count;
+    char kept[48] = "";
+    if (poison > 0) {
+        snprintf(kept, sizeof(kept), ", %llu poison messages", (unsigned long long)poison);
+    }
     log_write(level_of(r, cause),
               "%s is deleted with %llu messages (%llu ready, %llu unacknowledged, %llu delayed, %llu dead "
-              "letters)%s",
+              "letters%s)%s",
               queue_lead_title(r).text, (unsigned long long)count, (unsigned long long)f->ready_count,
               (unsigned long long)f->unacked_count, (unsigned long long)delayed,
-              (unsigned long long)dead_letters, CAUSES[cause]);
+              (unsigned long long)dead_letters, kept, CAUSES[cause]);
 }

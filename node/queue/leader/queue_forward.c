@@ -121,6 +121,25 @@ static void count_lost(struct queue_forwarding *w, const char *why)
     }
 }
 
+// Returns false if the letter is lost.
+static bool note_untaken(struct queue_forwarding *w, struct flight *flight, const char *why)
+{
+    const uint64_t now = queue_service_now(w->service);
+    flight->is_untaken = true;
+    const bool has_left = flight->leaves_first && flight->state == FLIGHT_SENT;
+    if (!flight->is_poison || has_left || w->role != FORWARDING_LEADS) {
+        return false;
+    }
+    if (now >= w->warn_at && queue_drop_log_take_line(w->service)) {
+        w->warn_at = now + WARN_INTERVAL_NS;
+        log_warning(
+            "%s keeps a message that has reached its delivery limit, because %s; warrenctl replay can "
+            "bring it back",
+            w->title.text, why);
+    }
+    return true;
+}
+
 static void on_forwarded(void *ctx, uint64_t token, enum queue_forwarded outcome)
 {
     struct queue_forwarding *w = ctx;
@@ -143,10 +162,11 @@ static void on_forwarded(void *ctx, uint64_t token, enum queue_forwarded outcome
     } else if (!flight->leaves_first && has_failed && retries_failure(w, flight)) {
         put_off(w, flight, FLIGHT_FAILED, "a target refuses them or is gone");
     } else {
-        if (has_failed) {
-            count_lost(w, "a target has refused it, is down or is gone");
+        const char *why = "a target has refused it, is down or is gone";
+        const bool is_kept = outcome == QUEUE_FORWARD_FAILED && note_untaken(w, flight, why);
+        if (has_failed && !is_kept) {
+            count_lost(w, why);
         }
-        flight->is_untaken = outcome == QUEUE_FORWARD_FAILED;
         flight->state = flight->leaves_first ? FLIGHT_DONE : FLIGHT_MAY_LEAVE;
     }
 }
@@ -272,12 +292,13 @@ static void start_without_route(struct queue_forwarding *w, struct flight *fligh
         put_off(w, flight, FLIGHT_FAILED, "they have no route from the dead-letter exchange");
         return;
     }
-    if (has_cycle) {
+    const char *why = "it has no route from the dead-letter exchange";
+    const bool is_kept = note_untaken(w, flight, why);
+    if (!is_kept && has_cycle) {
         w->cycles++;
-    } else {
-        count_lost(w, "it has no route from the dead-letter exchange");
+    } else if (!is_kept) {
+        count_lost(w, why);
     }
-    flight->is_untaken = true;
     flight->state = FLIGHT_MAY_LEAVE;
 }
 
@@ -334,6 +355,9 @@ static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t po
     add_annotations(w, queue_fsm_added(f, flight->index), &m, &annotated);
     record_death(w, letter->death, &f->settings, &m);
     const struct queue_settings *at_death = queue_fsm_dead_settings(f, position);
+    flight->is_poison = letter->death.reason == MESSAGE_DELIVERY_LIMIT &&
+                        queue_settings_have_default_limit(at_death) &&
+                        feature_is_enabled(FEATURE_LASTING_KEPT, queue_service_level(w->service));
     struct addressed a = address(w, letter, &m, at_death);
     if (a.routed.targets == 0 && a.treatment.rule != QUEUE_LETTER_AT_MOST_ONCE && at_death != &f->settings) {
         // It has no target to belong to, and the policy may be the repair.

@@ -22,6 +22,7 @@ struct flight {
     enum queue_letter_rule rule;
     bool leaves_first;  // It leaves the queue before it is published, so that no other leader sends it again.
     bool awaits_target;  // At the last attempt a target was down, and the rule waits for it without a limit.
+    bool is_poison;      // The queue keeps it if it is untaken.
     bool is_untaken;     // It leaves although no target has taken it.
     bool has_no_route;   // At least once: so it was at the last attempt.
     uint64_t bytes;      // Its share of queue_forwarding.bytes.

@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a replica does for its kept messages: it reports them, and its leader makes them give way
-// (node/queue/queue_kept.h). That takes a command, so all replicas keep the same.
+// (node/queue/queue_kept.h). That takes a command, so all replicas keep the same. Poison messages are in no
+// census, and never give way.
 #include "node/queue/queue_kept.h"
+#include "node/base/feature.h"
+#include "node/base/retry.h"
 #include "node/base/slice.h"
 #include "node/base/steps.h"
 #include "node/base/units.h"
@@ -49,14 +52,33 @@ static int64_t queue_time_of(const struct queue_replica *r, int64_t cluster_ms)
 void queue_kept_info(const struct queue_replica *r, struct queue_info *info)
 {
     const struct queue_kept *k = kept_of(r);
-    if (!k || k->list.count == 0) {
+    if (!k || k->list.count + k->poison.count == 0) {
         return;
     }
     const int64_t now = r->leading ? queue_clock_now(r) : queue_time_of(r, queue_kept_time_ms(r->service));
-    const int64_t age_ms = now - (int64_t)kept_list_oldest(&k->list).left_at;
-    info->kept = k->list.count;
-    info->kept_bytes = k->list.bytes;
+    // With a policy, the age is to show how far back that reaches, which one old poison message would hide.
+    const int64_t age_ms = now - (int64_t)kept_list_oldest(k->list.count > 0 ? &k->list : &k->poison).left_at;
+    info->kept = k->list.count + k->poison.count;
+    info->kept_bytes = k->list.bytes + k->poison.bytes;
+    info->poison = k->poison.count;
     info->kept_seconds = age_ms > 0 ? (uint64_t)age_ms / MS_PER_S : 0;
+}
+
+bool queue_kept_is_behind_level(const struct queue_replica *r)
+{
+    const struct queue_kept *k = kept_of(r);
+    return k && !k->has_poison_list && k->list.count > 0 &&
+           feature_is_enabled(FEATURE_LASTING_KEPT, queue_service_level(r->service));
+}
+
+// Any command of the new level makes poison messages of those that were kept before. An idle queue has none.
+uint64_t queue_kept_turn(struct queue_replica *r, uint64_t now)
+{
+    if (!queue_kept_is_behind_level(r) || queue_lead_duties(r)->tick_index > r->applied) {
+        return UINT64_MAX;
+    }
+    return queue_clock_tick(r, now) == RC_OK ? UINT64_MAX
+                                             : retry_later(&(struct retry){0}, RETRY_FAILED, now);
 }
 
 // ---- one queue ----

@@ -440,7 +440,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     static uint64_t (*const duties[])(struct queue_replica *, uint64_t) = {
         queue_engine_turn, queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned,
         queue_unused_turn, queue_ahead_turn, queue_sync_turn,    queue_forget_turn, queue_pace_turn,
-        queue_delete_turn};
+        queue_delete_turn, queue_kept_turn};
     uint64_t wake_at = r->leading->nodes_at > now ? r->leading->nodes_at : UINT64_MAX;
     for (size_t i = 0; i < sizeof(duties) / sizeof(duties[0]); i++) {
         const uint64_t at = duties[i](r, now);

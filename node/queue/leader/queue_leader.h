@@ -87,6 +87,8 @@ struct queue_title queue_lead_title(const struct queue_replica *r);
 
 // queue_kept.c
 void queue_kept_register(struct queue_replica *r);  // It may have begun or ceased to keep messages.
+bool queue_kept_is_behind_level(const struct queue_replica *r);  // queue_kept_turn has something to do.
+uint64_t queue_kept_turn(struct queue_replica *r, uint64_t now);
 void queue_kept_info(const struct queue_replica *r, struct queue_info *info);
 
 // queue_clock.c: the queue's time, and ticks.

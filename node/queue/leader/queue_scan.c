@@ -245,7 +245,8 @@ static enum rc give(struct queue_scan *s, struct span payload)
                                    .state = QUEUE_IS_KEPT,
                                    .ttl_ms = -1,
                                    .left_ms = left_ms_of(s, v),
-                                   .kept_reason = (enum kept_reason)v->reason};
+                                   .kept_reason = (enum kept_reason)v->reason,
+                                   .is_poison = v->is_poison};
     }
     if (queue_stored_message_decode(payload, &s->keys, &m.message) != RC_OK) {
         return RC_CORRUPT;

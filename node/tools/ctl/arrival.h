@@ -8,7 +8,7 @@
 struct queue_count {
     bool exists, has_content;
     struct queue_backlog backlog;
-    uint64_t kept;
+    uint64_t kept, poison;         // The poison messages are among the kept ones.
     uint64_t pushed_out, expired;  // Since it was declared.
 };
 // Returns an error answer, or NULL.

@@ -27,6 +27,7 @@ struct backup {
     struct backup_totals totals;
     struct backup_cut cut;
     bool is_last_cut;
+    bool has_poison;             // The cluster keeps poison messages, so the file has the version for them.
     json_t *outside_cut;         // The queues that were saved as of a later moment.
     json_int_t paused_until_ms;  // Of the queue that was read last, as in struct queue_info.
     uint64_t damaged;            // Messages that their queues could not read.
@@ -103,7 +104,9 @@ static json_t *copy_queue(struct backup *b, json_t *queue, bool is_in_cut)
     do {
         json_t *answer = is_in_cut && !cursor ? backup_cut_first_batch(&b->cut, queue) : NULL;
         if (!answer) {
-            answer = backup_read_batch(b->target, queue, cursor, is_in_cut ? b->cut.token : 0);
+            json_t *request = backup_batch_request(b->target, queue, cursor, is_in_cut ? b->cut.token : 0);
+            json_object_set_new(request, "has_poison", json_boolean(b->has_poison));
+            answer = backup_ask(b->target, request);
         }
         if (!answer_is_ok(answer)) {
             return answer;
@@ -276,7 +279,9 @@ static json_t *attempt(struct target *t, bool is_last)
     b.totals.missing = json_array();
     b.outside_cut = json_array();
     b.estimate_at_ms = t->command->is_quiet ? UINT64_MAX : client_now_ms() + ESTIMATE_AFTER_MS;
-    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), BACKUP_VERSION)
+    b.has_poison = number_or(answer, "format", 0) >= BACKUP_VERSION;
+    const uint32_t version = b.has_poison ? BACKUP_VERSION : BACKUP_PLAIN_VERSION;
+    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), version)
                          ? save(&b, json_object_get(answer, "object"))
                          : backup_file_error(&b.file, failed);
     backup_file_close(&b.file);

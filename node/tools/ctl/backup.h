@@ -60,7 +60,9 @@ void backup_cut_end(struct backup_cut *c, struct target *t);
 json_t *backup_cut_first_batch(const struct backup_cut *c, json_t *queue);
 bool backup_is_cut_lost(json_t *answer);
 bool backup_has_driver(json_t *queue);
-// Takes `cursor`, which may be NULL. `token` may be 0.
+// Gives the request for a batch. Takes `cursor`, which may be NULL. `token` may be 0.
+json_t *backup_batch_request(struct target *t, json_t *queue, json_t *cursor, json_int_t token);
+// Sends that request, and gives the answer.
 json_t *backup_read_batch(struct target *t, json_t *queue, json_t *cursor, json_int_t token);
 
 // ---- restore_choice.c: what -p and the names of queues choose from a backup ----

@@ -21,14 +21,19 @@ bool backup_is_cut_lost(json_t *answer)
     return json_is_true(json_object_get(answer, "is_cut_lost"));
 }
 
-json_t *backup_read_batch(struct target *t, json_t *queue, json_t *cursor, json_int_t token)
+json_t *backup_batch_request(struct target *t, json_t *queue, json_t *cursor, json_int_t token)
 {
     json_t *request = backup_request(t, "backup_read", queue);
     json_array_append_new(json_object_get(request, "args"), cursor);
     // Batches of a queue that was declared again with another type would not match the definitions.
     json_object_set(request, "type", json_object_get(queue, "type"));
     json_object_set_new(request, "cut", json_integer(token));
-    return backup_ask(t, request);
+    return request;
+}
+
+json_t *backup_read_batch(struct target *t, json_t *queue, json_t *cursor, json_int_t token)
+{
+    return backup_ask(t, backup_batch_request(t, queue, cursor, token));
 }
 
 static json_t *ask_definitions(struct target *t)

@@ -16,12 +16,12 @@
 struct run {
     struct target *target;
     const struct command *command;
-    json_t *counts;      // By what is counted, such as "ready_messages".
-    json_t *warning;     // Why there are none, or why the real run would fail. May be NULL.
-    json_t *plan;        // Rows as in plan_rows.h, or NULL.
-    json_t *refusal;     // The answer with which the node has refused a value, or NULL.
-    json_t *chosen;      // The node's plan for the chosen messages, or NULL.
-    const char *note;    // A sentence that follows the counts, or NULL.
+    json_t *counts;    // By what is counted, such as "ready_messages".
+    json_t *warning;   // Why there are none, or why the real run would fail. May be NULL.
+    json_t *plan;      // Rows as in plan_rows.h, or NULL.
+    json_t *refusal;   // The answer with which the node has refused a value, or NULL.
+    json_t *chosen;    // The node's plan for the chosen messages, or NULL.
+    const char *note;  // A sentence that follows the counts, or NULL.
 };
 
 // Takes `why`. Returns false, so that a count can end with it.
@@ -126,10 +126,10 @@ static json_t *in_named_vhost(const struct run *r)
 }
 
 // Of the named queue, or of the named vhost.
-static json_int_t kept_count(const struct run *r, bool is_vhost)
+static json_int_t kept_count(const struct run *r, const char *column, bool is_vhost)
 {
     struct run apart = {.target = r->target, .command = r->command, .counts = json_object()};
-    struct tally t = {"kept", "list_queues", "name", .summed = "messages_kept"};
+    struct tally t = {"kept", "list_queues", "name", .summed = column};
     if (is_vhost) {
         t.options = in_named_vhost(r);
     } else {
@@ -144,7 +144,7 @@ static json_int_t kept_count(const struct run *r, bool is_vhost)
 
 static void add_kept(struct run *r, bool is_vhost)
 {
-    const json_int_t count = kept_count(r, is_vhost);
+    const json_int_t count = kept_count(r, "messages_kept", is_vhost);
     if (count > 0) {
         add(r, "kept_messages", count);
     }
@@ -188,7 +188,8 @@ static void count_queue(struct run *r)
         add(r, "messages", messages);
         add_kept(r, false);
         add(r, "consumers", consumers);
-        if ((command_has_flag(r->command, "if-empty") && ready > 0) ||
+        if ((command_has_flag(r->command, "if-empty") &&
+             ready + kept_count(r, "messages_kept_poison", false) > 0) ||
             (command_has_flag(r->command, "if-unused") && consumers > 0)) {
             r->warning = json_string("a real run would fail: the queue is not empty, or is in use");
         }
@@ -436,8 +437,8 @@ static const struct counter {
     {"shrink", "remove", count_planned},
     {"post_upgrade", "move", count_planned},
     {"import_definitions", "create or change", count_definitions},
-    {"set_policy set_operator_policy clear_policy clear_operator_policy", "change the policy or the limits of",
-     count_policy},
+    {"set_policy set_operator_policy clear_policy clear_operator_policy",
+     "change the policy or the limits of", count_policy},
 };
 
 // Gives a sentence such as "This would delete the queue with 3 messages, 1 consumers."

@@ -10,12 +10,11 @@
 #include "node/message/mqtt_record.h"
 #include "node/mgmt/definitions/old_entries.h"
 #include "node/mgmt/fields.h"
-#include "node/queue/queue_export_offset.h"
 #include "node/tools/ctl/arrival.h"
 #include "node/tools/ctl/interrupt.h"
 #include "node/tools/ctl/plan_rows.h"
 #include "node/tools/ctl/progress_line.h"
-#include "node/tools/ctl/restore_plan.h"
+#include "node/tools/ctl/restore_parts.h"
 #include <stdio.h>
 #include <unistd.h>
 
@@ -26,174 +25,7 @@ enum {
 static const char refused[] = "nothing was restored";
 static const char stopped[] = "the restore stopped part of the way";
 
-// The batches of one queue or stream.
-struct content {
-    json_t *queue;
-    struct backup_mark start;
-    uint64_t end;
-    struct backup_counts counts;
-    uint64_t confirmed;
-    uint64_t batches;           // Those that were sent with messages or chunks, and may have arrived.
-    bool is_loaded;             // A pass has reached its end.
-    struct queue_count before;  // Only of a queue that existed and has limits.
-    uint64_t first_offset;      // Of a stream's first message, or else of its end.
-    bool has_first_offset;
-    bool is_stream;
-    bool is_counted;  // Among the totals' queues.
-};
-
 enum pass { PASS_STREAMS, PASS_QUEUES, PASS_DEAD_LETTERS, PASSES };
-
-struct restore {
-    struct target *target;
-    struct backup_file file;
-    json_t *definitions;
-    struct buf contents;  // struct content.
-    struct buf mqtt;      // struct backup_mark: where the selected batches of MQTT's records begin.
-    json_t *pauses;       // The chosen queues that are paused, each with "paused_until".
-    json_t *failures;     // For backup_list.
-    struct restore_plan plan;
-    struct backup_totals totals;
-    uint64_t sent_bytes;  // Of the batches that the node has taken.
-    struct buf warning;
-    json_t *expiring;        // The names of the vhosts in which a restored queue has x-expires.
-    uint64_t delayed_at_ms;  // When their expiry was last put off.
-    bool has_definitions;    // They have all been written.
-    json_t *links;           // A document with the shovels and upstreams.
-};
-
-static struct content *contents_of(const struct restore *r, size_t *count)
-{
-    *count = r->contents.len / sizeof(struct content);
-    return (struct content *)(void *)r->contents.ptr;
-}
-
-// ---- verifying ----
-
-static json_t *parse_record(const struct backup_file *f)
-{
-    return json_loadb((const char *)f->payload.ptr, f->payload.len, JSON_ALLOW_NUL, NULL);
-}
-
-static bool note_queue(struct restore *r, enum backup_record kind)
-{
-    json_t *queue = parse_record(&r->file);
-    const bool is_valid =
-        json_is_string(json_object_get(queue, "vhost")) && json_is_string(json_object_get(queue, "name"));
-    if (is_valid && kind == BACKUP_QUEUE) {
-        const struct content c = {.queue = json_incref(queue), .start = r->file.at};
-        buf_bytes(&r->contents, &c, sizeof(c));
-    } else if (is_valid && restore_is_chosen(r->target, queue)) {
-        json_array_append(r->totals.missing, queue);
-    }
-    json_decref(queue);
-    return is_valid;
-}
-
-static bool note_pause(struct restore *r)
-{
-    json_t *queue = parse_record(&r->file);
-    const json_int_t until_ms = number_or(queue, "paused_until", 0);
-    const bool is_valid = json_is_string(json_object_get(queue, "vhost")) &&
-                          json_is_string(json_object_get(queue, "name")) && until_ms > 0;
-    if (is_valid && restore_is_chosen(r->target, queue)) {
-        json_t *time = json_time(until_ms);
-        json_object_set_new(queue, "error",
-                            json_sprintf("until %s", until_ms == QUEUE_PAUSED_UNTIL_RESUMED
-                                                         ? "it is resumed"
-                                                         : json_string_value(time)));
-        json_decref(time);
-        json_array_append(r->pauses, queue);
-    }
-    json_decref(queue);
-    return is_valid;
-}
-
-static bool note_batch(struct restore *r, enum backup_record kind)
-{
-    size_t count;
-    struct content *all = contents_of(r, &count);
-    if (count == 0 || r->file.payload.len == 0) {
-        return false;
-    }
-    struct content *c = &all[count - 1];
-    c->end = r->file.at.position;
-    c->is_stream = kind == BACKUP_CHUNKS;
-    if (c->is_stream && !c->has_first_offset) {
-        c->has_first_offset = queue_export_first_offset(buf_span(&r->file.payload), &c->first_offset);
-    }
-    const enum backup_content content = c->is_stream         ? BACKUP_OF_CHUNKS
-                                        : kind == BACKUP_IDS ? BACKUP_OF_IDS
-                                                             : BACKUP_OF_MESSAGES;
-    return backup_batch_check(buf_span(&r->file.payload), content, &c->counts);
-}
-
-// Gives an entry that names the vhost of the batch that was read last, or NULL if that is malformed.
-static json_t *read_mqtt_batch(const struct restore *r, struct mqtt_batch *batch)
-{
-    if (!mqtt_batch_read(buf_span(&r->file.payload), batch)) {
-        return NULL;
-    }
-    return json_pack("{s:s, s:o}", "section",
-                     batch->kind == MQTT_SESSIONS ? "sessions of MQTT" : "retained messages", "vhost",
-                     json_span(batch->vhost));
-}
-
-static bool note_mqtt(struct restore *r, struct backup_mark start)
-{
-    struct mqtt_batch batch;
-    json_t *entry = read_mqtt_batch(r, &batch);
-    const bool is_valid = entry != NULL;
-    if (is_valid && restore_is_chosen(r->target, entry)) {
-        buf_bytes(&r->mqtt, &start, sizeof(start));
-        r->totals.mqtt_records += batch.count;
-    }
-    json_decref(entry);
-    return is_valid;
-}
-
-static bool verify_record(struct restore *r, enum backup_record kind, struct backup_mark start)
-{
-    if ((kind == BACKUP_DEFINITIONS) != (r->definitions == NULL)) {
-        return false;
-    }
-    switch (kind) {
-    case BACKUP_DEFINITIONS:
-        r->definitions = parse_record(&r->file);
-        return json_is_object(r->definitions);
-    case BACKUP_QUEUE:
-    case BACKUP_MISSING:
-        return note_queue(r, kind);
-    case BACKUP_MQTT:
-        return note_mqtt(r, start);
-    case BACKUP_PAUSE:
-        return note_pause(r);
-    case BACKUP_END:
-        return true;
-    default:
-        return note_batch(r, kind);
-    }
-}
-
-static bool verify(struct restore *r)
-{
-    for (enum backup_record kind = BACKUP_DEFINITIONS; kind != BACKUP_END;) {
-        const struct backup_mark start = r->file.at;
-        if (!backup_file_read(&r->file, &kind)) {
-            return false;
-        }
-        if (!verify_record(r, kind, start)) {
-            buf_printf(&r->file.error, "%s has a malformed record at byte %llu", r->file.path,
-                       (unsigned long long)start.position);
-            return false;
-        }
-        if (r->file.payload.len >= PIECE_BYTES) {
-            const uint64_t read = r->file.at.position;
-            progress_line_bytes(read, r->file.size, "%.0f MB read", (double)read / 1e6);
-        }
-    }
-    return true;
-}
 
 // Remembered ids alone do not make a queue one with content: they can be added to those that it has.
 static bool has_content(const struct restore *r, const struct content *c)
@@ -380,6 +212,9 @@ static json_t *make_plan(struct restore *r)
         if (has_content(r, &all[i])) {
             restore_put(r->plan.filled, all[i].queue, json_integer((json_int_t)all[i].counts.messages));
         }
+        if (has_content(r, &all[i]) && all[i].counts.poison > 0) {
+            restore_put(r->plan.poison, all[i].queue, json_integer((json_int_t)all[i].counts.poison));
+        }
     }
     json_t *error = restore_plan_make(&r->plan, r->definitions);
     if (!error && r->plan.unjudged) {
@@ -523,14 +358,41 @@ static json_t *load_content(struct restore *r, struct content *c, enum pass pass
     return error;
 }
 
+// A length limit that is lower than in the backup, or messages that the queue had, can push poison messages
+// out. Returns how many are missing.
+static uint64_t check_poison_arrival(struct restore *r, const struct content *c)
+{
+    const struct queue_limits limits = import_plan_limits(&r->plan.import, c->queue);
+    if (c->counts.poison == 0 || !c->is_loaded || !restore_plan_loads(&r->plan, c->queue) ||
+        (limits.max_length < 0 && limits.max_bytes < 0)) {
+        return 0;
+    }
+    struct queue_count now;
+    json_t *error = arrival_count(r->target, c->queue, &now), *why = NULL;
+    const uint64_t expected = c->before.poison + c->counts.poison;
+    const uint64_t missing = error ? 0 : expected - min_u64(expected, now.poison);
+    if (error) {
+        why = json_sprintf("its poison messages could not be counted: %s", text_at(error, "error"));
+    } else if (missing > 0) {
+        why = json_sprintf("its limits have removed %llu poison messages", (unsigned long long)missing);
+    }
+    if (why) {
+        json_array_append_new(r->failures, backup_name(c->queue, json_string_value(why)));
+    }
+    json_decref(why);
+    json_decref(error);
+    return min_u64(missing, c->counts.poison);
+}
+
 static void check_arrival(struct restore *r, const struct content *c)
 {
     if (c->is_stream && restore_plan_declares(&r->plan, c->queue)) {
         return;  // Its retention waits.
     }
     struct buf why = {0};
-    r->totals.messages -=
-        arrival_missing(r->target, &r->plan.import, c->queue, &c->before, c->confirmed, &why);
+    const uint64_t living = c->confirmed - min_u64(c->confirmed, c->counts.poison);
+    r->totals.messages -= arrival_missing(r->target, &r->plan.import, c->queue, &c->before, living, &why);
+    r->totals.messages -= check_poison_arrival(r, c);
     if (why.len > 0) {
         json_array_append_new(r->failures, backup_name(c->queue, (const char *)why.ptr));
     }
@@ -596,7 +458,7 @@ static json_t *load_mqtt(struct restore *r)
         memcpy(&r->file.at, r->mqtt.ptr + at, sizeof(r->file.at));
         enum backup_record kind;
         struct mqtt_batch batch;
-        json_t *entry = backup_file_read(&r->file, &kind) ? read_mqtt_batch(r, &batch) : NULL;
+        json_t *entry = backup_file_read(&r->file, &kind) ? restore_read_mqtt_batch(r, &batch) : NULL;
         error = entry ? load_mqtt_batch(r, entry, &kept) : backup_file_error(&r->file, stopped);
     }
     if (kept > 0) {
@@ -765,7 +627,7 @@ static json_t *run(struct restore *r)
 {
     const struct command *c = r->target->command;
     const bool is_check = command_has_flag(c, "check");
-    if (!backup_file_open(&r->file, command_arg(c, 0), !is_check && !c->is_dry_run) || !verify(r)) {
+    if (!backup_file_open(&r->file, command_arg(c, 0), !is_check && !c->is_dry_run) || !restore_verify(r)) {
         return backup_file_error(&r->file, refused);
     }
     restore_plan_init(&r->plan, r->target, r->definitions);

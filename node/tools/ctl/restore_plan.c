@@ -2,6 +2,7 @@
 // Compares a backup with the cluster: what is missing, what exists with other properties, and which queues
 // have content. The node then judges what is to be written.
 #include "node/tools/ctl/restore_plan.h"
+#include "node/base/feature.h"
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "node/mgmt/definitions/implied_parameters.h"
 #include "node/mgmt/fields.h"
@@ -38,6 +39,7 @@ void restore_plan_init(struct restore_plan *p, struct target *t, json_t *definit
                                .keeps_existing = command_has_flag(t->command, "keep-existing"),
                                .appends = command_has_flag(t->command, "append"),
                                .filled = json_object(),
+                               .poison = json_object(),
                                .blocked = json_object(),
                                .replaced_queues = json_object(),
                                .replaced_exchanges = json_object(),
@@ -55,8 +57,9 @@ void restore_plan_init(struct restore_plan *p, struct target *t, json_t *definit
 void restore_plan_deinit(struct restore_plan *p)
 {
     json_t *const owned[] = {
-        p->filled,   p->existing, p->blocked, p->replaced_queues, p->replaced_exchanges, p->differences,
-        p->failures, p->document, p->holds,   p->losses,          p->unjudged,           p->outside_links};
+        p->filled,      p->existing,      p->blocked,  p->replaced_queues, p->replaced_exchanges,
+        p->differences, p->failures,      p->document, p->holds,           p->losses,
+        p->unjudged,    p->outside_links, p->poison};
     for (size_t i = 0; i < sizeof(owned) / sizeof(owned[0]); i++) {
         json_decref(owned[i]);
     }
@@ -125,6 +128,11 @@ static bool may_append(const struct restore_plan *p, json_t *queue)
            !queue_type_traits(type)->has_driver;
 }
 
+static bool has_only_poison(const struct queue_count *count)
+{
+    return count->poison > 0 && count->backlog.messages == 0;
+}
+
 static json_t *check_empty(struct restore_plan *p, const struct section *s, json_t *queue)
 {
     struct queue_count count;
@@ -137,7 +145,8 @@ static json_t *check_empty(struct restore_plan *p, const struct section *s, json
         json_object_set_new(json_array_get(p->differences, json_array_size(p->differences) - 1), "is_down",
                             json_true());
     } else if (count.has_content && !may_append(p, queue)) {
-        add_difference(p, s, queue, "not empty");
+        add_difference(p, s, queue,
+                       has_only_poison(&count) ? "not empty: it keeps poison messages" : "not empty");
     } else {
         // Declaring it changes nothing, but the node then says which limits it has.
         json_array_append(json_object_get(p->document, "queues"), queue);
@@ -303,7 +312,8 @@ static void count_lost_messages(struct restore_plan *p)
         json_t *error = is_down ? NULL : arrival_count(p->target, queue, &count);
         p->replaced_messages += count.backlog.messages;
         p->replaced_kept += count.kept;
-        if (p->overwrites && (is_down || error || count.has_content)) {
+        p->replaced_poison += count.poison;
+        if (p->overwrites && (is_down || error || (count.has_content && !has_only_poison(&count)))) {
             plan_rows_add(p->losses, "backlog", queue, "delete",
                           is_down || error ? PLAN_NO_COUNT : (int64_t)count.backlog.messages,
                           "the queue is replaced");
@@ -330,7 +340,7 @@ uint64_t restore_plan_add_losses(const struct restore_plan *p, struct balance *b
                      "in the queues that are replaced");
     balance_add_loss(b, (struct balance_loss){BALANCE_DROPPED, cut, accepted, NULL},
                      "over the limits of the restored policies");
-    return p->replaced_messages + cut;
+    return p->replaced_messages + p->replaced_poison + cut;
 }
 
 void restore_plan_name_options(const struct restore_plan *p, struct buf *text)
@@ -348,6 +358,18 @@ void restore_plan_name_options(const struct restore_plan *p, struct buf *text)
     balance_deinit(&balance);
 }
 
+// `format` is the newest version of a backup that the cluster loads.
+static json_t *check_poison(const struct restore_plan *p, json_int_t format)
+{
+    if (json_object_size(p->poison) == 0 || format >= BACKUP_VERSION) {
+        return NULL;
+    }
+    return cli_error(EXIT_DATAERR,
+                     "%s, because %zu of the queues have kept poison messages, which need cluster level %u. "
+                     "Finish the cluster's upgrade first",
+                     refused, json_object_size(p->poison), feature_level(FEATURE_LASTING_KEPT));
+}
+
 json_t *restore_plan_make(struct restore_plan *p, json_t *definitions)
 {
     json_t *answer = backup_ask(p->target, backup_request(p->target, "backup_definitions", NULL)),
@@ -356,6 +378,7 @@ json_t *restore_plan_make(struct restore_plan *p, json_t *definitions)
         return answer;
     }
     json_t *present = json_object_get(answer, "object");
+    error = check_poison(p, number_or(answer, "format", 0));
     p->existing = restore_index(json_object_get(present, "queues"));
     for (size_t i = 0; i < sizeof(sections) / sizeof(sections[0]) && !error; i++) {
         const char *key = definitions_sections[sections[i].section].key;

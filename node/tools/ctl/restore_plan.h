@@ -12,6 +12,7 @@ struct restore_plan {
 
     // Objects by restore_key.
     json_t *filled;    // The number of messages of each chosen queue that has content in the backup.
+    json_t *poison;    // How many of those are poison messages, if any are.
     json_t *existing;  // The queues that the cluster has.
     json_t *blocked;   // The queues that get nothing.
     // The entries of what is deleted before it is restored. An import cannot change these kinds.
@@ -28,12 +29,13 @@ struct restore_plan {
     bool has_holds;  // Those, or some that an interrupted restore has left.
     json_t *losses;  // Rows (plan_rows.h) for the messages and bindings of what is replaced.
     uint64_t replaced_messages, replaced_kept;  // In the queues that --overwrite replaces, or would.
+    uint64_t replaced_poison;                   // Of those kept ones.
     json_t *unjudged;                           // Why the node has not judged the document, or NULL.
 };
 
 // ---- restore_plan.c ----
 
-// `definitions` are all those of the backup. The caller then fills in `filled` and `outside_links`.
+// `definitions` are all those of the backup. The caller then fills in `filled`, `poison` and `outside_links`.
 void restore_plan_init(struct restore_plan *p, struct target *t, json_t *definitions);
 // Compares the chosen definitions with the cluster. Returns an error answer, or NULL.
 json_t *restore_plan_make(struct restore_plan *p, json_t *definitions);

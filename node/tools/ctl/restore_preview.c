@@ -3,10 +3,12 @@
 #include "node/tools/ctl/plan_rows.h"
 #include "node/tools/ctl/restore_plan.h"
 
+// Poison messages have a row of their own.
 static int64_t messages_of(const struct restore_plan *p, json_t *queue)
 {
     json_t *count = restore_get(p->filled, queue);
-    return count ? json_integer_value(count) : PLAN_NO_COUNT;
+    return count ? json_integer_value(count) - json_integer_value(restore_get(p->poison, queue))
+                 : PLAN_NO_COUNT;
 }
 
 static void add_warnings(const struct restore_plan *p, json_t *queue, json_t *rows)
@@ -91,6 +93,10 @@ static void add_objects(const struct restore_plan *p, json_t *rows)
         } else if (!restore_get(p->replaced_queues, q)) {
             plan_rows_add(rows, "queues", q, "fill", messages_of(p, q),
                           p->appends ? "it keeps the messages that it has" : "it exists and is empty");
+        }
+        if (restore_get(p->poison, q)) {
+            plan_rows_add(rows, "kept", q, "fill", json_integer_value(restore_get(p->poison, q)),
+                          "poison messages, which come back as kept messages");
         }
     }
     plan_rows_of_counts(rows, written, "queues");

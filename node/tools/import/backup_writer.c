@@ -47,7 +47,7 @@ void backup_writer_open(struct backup_writer *w, const char *path, json_t *defin
 {
     *w = (struct backup_writer){.has_file = path != NULL, .failure = failure, .bytes = HEAD_BYTES};
     if (path) {
-        check(w, backup_file_create(&w->file, path, BACKUP_VERSION));
+        check(w, backup_file_create(&w->file, path, BACKUP_PLAIN_VERSION));
     }
     write_json(w, BACKUP_DEFINITIONS, definitions);
 }

@@ -134,6 +134,7 @@ function Numbers({ queue, isStream }) {
     /** @type {[string, string][]} */
     const kept = [
         ["Kept", count(queue.messages_kept)],
+        ["Poison messages among them", count(queue.messages_kept_poison)],
         ["Kept bytes", bytes(queue.message_bytes_kept)],
         ["Oldest kept message", duration(queue.kept_seconds && queue.kept_seconds * 1000)],
     ];

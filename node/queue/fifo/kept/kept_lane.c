@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Messages are kept in the order in which they left, so the lane merges the blocks of the list. It sorts a
+// Messages are kept in the order in which they left, so the lane merges the blocks of both lists. It sorts a
 // block only when it reaches it, and opening takes one step for each block.
 #include "node/queue/fifo/kept/kept_lane.h"
 #include "node/base/steps.h"
@@ -12,13 +12,19 @@ struct order {
 };
 
 struct kept_lane {
-    struct kept_frozen *frozen;
-    struct order **orders;  // For each block; NULL until it is reached.
+    struct kept_frozen *frozen;  // The blocks of its poison messages are numbered behind the others.
+    struct order **orders;       // For each block; NULL until it is reached.
     // The blocks that may have messages left. The key is the next index, or at most that before the block is
     // reached. `acquired` is the block's number.
     struct queue_heap blocks;
     uint64_t passed;  // Indexes up to this one are not given.
 };
+
+static const struct kept_block *block_of(const struct kept_lane *l, uint32_t number)
+{
+    const struct queue_kept *k = &l->frozen->kept;
+    return number < k->list.end ? &k->list.blocks[number] : &k->poison.blocks[number - k->list.end];
+}
 
 static void line_up(struct kept_lane *l, uint32_t number, uint64_t index)
 {
@@ -45,19 +51,25 @@ static uint64_t lowest_above(const struct kept_block *b, uint64_t after)
     return lowest;
 }
 
-struct kept_lane *kept_lane_open(const struct queue_fsm *f, uint64_t after)
+struct kept_lane *kept_lane_open(const struct queue_fsm *f, uint64_t after, bool only_poison)
 {
-    if (!queue_fsm_kept(f) || queue_fsm_kept(f)->list.count == 0) {
+    struct queue_kept *k = queue_fsm_kept(f);
+    if (!k || k->poison.count + (only_poison ? 0 : k->list.count) == 0) {
         return NULL;
     }
     struct kept_lane *l = mem_zalloc(sizeof(*l));
-    l->frozen = kept_freeze(f);
+    if (only_poison) {
+        l->frozen = mem_zalloc(sizeof(*l->frozen));
+        kept_list_copy(&k->poison, &l->frozen->kept.poison);
+    } else {
+        l->frozen = kept_freeze(f);
+    }
     l->passed = after;
-    const struct kept_list *list = &l->frozen->kept.list;
-    l->orders = (struct order **)mem_zalloc(list->end * sizeof(struct order *));
-    for (uint32_t i = 0; i < list->end; i++) {
-        if (list->blocks[i].highest > after) {
-            line_up(l, i, lowest_above(&list->blocks[i], after));
+    const uint32_t blocks = l->frozen->kept.list.end + l->frozen->kept.poison.end;
+    l->orders = (struct order **)mem_zalloc(blocks * sizeof(struct order *));
+    for (uint32_t i = 0; i < blocks; i++) {
+        if (block_of(l, i)->highest > after) {
+            line_up(l, i, lowest_above(block_of(l, i), after));
         }
     }
     return l;
@@ -100,7 +112,7 @@ static void move_on(struct kept_lane *l)
     struct order *o = l->orders[number];
     queue_heap_pop(&l->blocks);
     if (o->at < o->count) {
-        line_up(l, number, index_at(&l->frozen->kept.list.blocks[number], o->places[o->at]));
+        line_up(l, number, index_at(block_of(l, number), o->places[o->at]));
     } else {
         free(o);
         l->orders[number] = NULL;
@@ -114,7 +126,7 @@ uint64_t kept_lane_next(struct kept_lane *l)
         if (l->orders[number]) {
             return l->blocks.items[0].key;
         }
-        l->orders[number] = order_of(&l->frozen->kept.list.blocks[number], l->passed);
+        l->orders[number] = order_of(block_of(l, number), l->passed);
         move_on(l);
     }
     return UINT64_MAX;
@@ -126,12 +138,13 @@ static bool stays_first(const struct queue_heap *h, uint64_t key)
     return (h->count < 2 || key < h->items[1].key) && (h->count < 3 || key < h->items[2].key);
 }
 
-struct kept_message kept_lane_pop(struct kept_lane *l)
+struct kept_message kept_lane_pop(struct kept_lane *l, bool *is_poison)
 {
     const uint32_t number = l->blocks.items[0].message.acquired;
-    const struct kept_block *b = &l->frozen->kept.list.blocks[number];
+    const struct kept_block *b = block_of(l, number);
     struct order *o = l->orders[number];
     const struct kept_message m = kept_block_at(b, o->places[o->at++]);
+    *is_poison = number >= l->frozen->kept.list.end;
     l->passed = m.index;
     if (o->at < o->count && stays_first(&l->blocks, index_at(b, o->places[o->at]))) {
         l->blocks.items[0].key = index_at(b, o->places[o->at]);

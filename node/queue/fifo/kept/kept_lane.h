@@ -7,8 +7,9 @@
 struct kept_lane;
 
 // Of the messages above the index `after`. NULL if none is kept, which all functions but the pop take.
-struct kept_lane *kept_lane_open(const struct queue_fsm *f, uint64_t after);
-uint64_t kept_lane_next(struct kept_lane *l);            // The index of its next message, or UINT64_MAX.
-struct kept_message kept_lane_pop(struct kept_lane *l);  // The one that kept_lane_next has just named.
+struct kept_lane *kept_lane_open(const struct queue_fsm *f, uint64_t after, bool only_poison);
+uint64_t kept_lane_next(struct kept_lane *l);  // The index of its next message, or UINT64_MAX.
+// Gives the one that kept_lane_next has just named.
+struct kept_message kept_lane_pop(struct kept_lane *l, bool *is_poison);
 void kept_lane_pin(const struct kept_lane *l, struct queue_snapshot *s);  // Those that are left.
 void kept_lane_close(struct kept_lane *l);

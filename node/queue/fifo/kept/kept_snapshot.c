@@ -3,6 +3,7 @@
 //
 // A queue that keeps has at least one chunk of its state: u64 count and u64 bytes that are owed, u32 credit,
 // and some of the stretches. The chunks of its messages follow, with a struct kept_disk for each.
+// From level 10 on, at least one chunk of poison messages in the same form comes last, even if it is empty.
 #include "node/base/crc32c.h"
 #include "node/base/minmax.h"
 #include "node/base/steps.h"
@@ -22,6 +23,8 @@ struct kept_frozen *kept_freeze(const struct queue_fsm *f)
     }
     struct kept_frozen *z = mem_zalloc(sizeof(*z));
     kept_list_copy(&k->list, &z->kept.list);
+    kept_list_copy(&k->poison, &z->kept.poison);
+    z->kept.has_poison_list = k->has_poison_list;
     kept_stretches_copy(&k->stretches, &z->kept.stretches);
     z->kept.owed = k->owed;
     return z;
@@ -31,6 +34,7 @@ void kept_frozen_free(struct kept_frozen *z)
 {
     if (z) {
         kept_list_clear(&z->kept.list);
+        kept_list_clear(&z->kept.poison);
         kept_stretches_clear(&z->kept.stretches);
         free(z);
     }
@@ -56,26 +60,41 @@ static bool write_state(struct kept_frozen *z, struct buf *to)
     return true;
 }
 
-static bool write_messages(struct kept_frozen *z, struct buf *to)
+static void write_blocks(const struct kept_list *l, uint32_t *written, uint8_t tag, struct buf *to)
 {
-    const struct kept_list *l = &z->kept.list;
-    if (z->blocks_written == l->end) {
-        return false;
-    }
-    buf_u8(to, QUEUE_TAG_KEPT_MESSAGES);
-    for (size_t n = 0; n + QUEUE_CHUNK_REFS <= ITEMS_PER_CHUNK && z->blocks_written < l->end;) {
-        const struct kept_block *b = &l->blocks[z->blocks_written++];
+    buf_u8(to, tag);
+    for (size_t n = 0; n + QUEUE_CHUNK_REFS <= ITEMS_PER_CHUNK && *written < l->end;) {
+        const struct kept_block *b = &l->blocks[(*written)++];
         for (uint32_t at = b->from; at < b->to; at++, n++) {
             const struct kept_disk d = kept_pack(kept_block_at(b, at));
             buf_bytes(to, &d, sizeof(d));
         }
     }
+}
+
+static bool write_messages(struct kept_frozen *z, struct buf *to)
+{
+    if (z->blocks_written == z->kept.list.end) {
+        return false;
+    }
+    write_blocks(&z->kept.list, &z->blocks_written, QUEUE_TAG_KEPT_MESSAGES, to);
+    return true;
+}
+
+static bool write_poison(struct kept_frozen *z, struct buf *to)
+{
+    const bool is_done = z->has_written_poison && z->poison_blocks_written == z->kept.poison.end;
+    if (!z->kept.has_poison_list || is_done) {
+        return false;
+    }
+    z->has_written_poison = true;
+    write_blocks(&z->kept.poison, &z->poison_blocks_written, QUEUE_TAG_KEPT_POISON, to);
     return true;
 }
 
 bool kept_frozen_chunk(struct kept_frozen *z, struct buf *to)
 {
-    return z && (write_state(z, to) || write_messages(z, to));
+    return z && (write_state(z, to) || write_messages(z, to) || write_poison(z, to));
 }
 
 uint32_t kept_frozen_digest(const struct kept_frozen *z, uint32_t crc)
@@ -89,7 +108,8 @@ uint32_t kept_frozen_digest(const struct kept_frozen *z, uint32_t crc)
         crc = crc32c(crc, chunk.ptr + 1, chunk.len - 1);  // Replicas cut the messages into different chunks.
     }
     buf_deinit(&chunk);
-    return crc;
+    const uint64_t poison_count = z->kept.poison.count;  // It tells where one list ends and the other begins.
+    return poison_count > 0 ? crc32c(crc, &poison_count, sizeof(poison_count)) : crc;
 }
 
 // ---- the live set ----
@@ -153,6 +173,9 @@ void kept_frozen_pin(const struct kept_frozen *z, uint64_t first, struct queue_s
     for (uint32_t i = 0; i < z->kept.list.end; i++) {
         pin_block(cover, &z->kept.list.blocks[i], first, s);
     }
+    for (uint32_t i = 0; i < z->kept.poison.end; i++) {
+        pin_block(cover, &z->kept.poison.blocks[i], first, s);
+    }
     for (size_t i = 0; i < cover.count; i++) {
         if (cover.ranges[i].last >= first) {
             queue_snapshot_pin_range(s, max_u64(cover.ranges[i].first, first), cover.ranges[i].last);
@@ -185,26 +208,42 @@ enum rc kept_restore_state(struct queue_fsm *f, struct reader *in)
     return reader_end(in);
 }
 
+static enum rc restore_list(struct kept_list *l, struct reader *in)
+{
+    while (reader_left(in) >= sizeof(struct kept_disk)) {
+        struct kept_disk d = {.ref = reader_u64(in)};
+        d.word = reader_u64(in);
+        const struct kept_message m = kept_unpack(d);
+        if (m.index == 0 || (int)m.reason >= KEPT_REASONS || m.left_at < kept_list_last_time(l)) {
+            return RC_MALFORMED;
+        }
+        kept_list_push(l, m);
+    }
+    return reader_end(in);
+}
+
 enum rc kept_restore_messages(struct queue_fsm *f, struct reader *in)
+{
+    struct queue_kept *k = queue_fsm_kept(f);
+    return k ? restore_list(&k->list, in) : RC_MALFORMED;
+}
+
+enum rc kept_restore_poison(struct queue_fsm *f, struct reader *in)
 {
     struct queue_kept *k = queue_fsm_kept(f);
     if (!k) {
         return RC_MALFORMED;
     }
-    while (reader_left(in) >= sizeof(struct kept_disk)) {
-        struct kept_disk d = {.ref = reader_u64(in)};
-        d.word = reader_u64(in);
-        const struct kept_message m = kept_unpack(d);
-        if (m.index == 0 || (int)m.reason >= KEPT_REASONS || m.left_at < kept_list_last_time(&k->list)) {
-            return RC_MALFORMED;
-        }
-        kept_list_push(&k->list, m);
-    }
-    return reader_end(in);
+    k->has_poison_list = true;
+    return restore_list(&k->poison, in);
 }
 
 enum rc kept_restore_end(const struct queue_fsm *f)
 {
     const struct queue_kept *k = queue_fsm_kept(f);
-    return k && (int64_t)kept_list_last_time(&k->list) > f->stamp_ms ? RC_MALFORMED : RC_OK;
+    if (!k) {
+        return RC_OK;
+    }
+    const uint64_t last_time = max_u64(kept_list_last_time(&k->list), kept_list_last_time(&k->poison));
+    return (int64_t)last_time > f->stamp_ms ? RC_MALFORMED : RC_OK;
 }

@@ -4,47 +4,62 @@
 #include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/base/steps.h"
+#include "node/queue/fifo/kept/kept_parts.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
-enum {
-    TRIM_PER_COMMAND = 16384,  // The leader goes on ticking while more have to go.
-    TICK_DELAY_MS = 1000,      // In an idle queue, those that come of age within this time share a tick.
-};
+enum { TICK_DELAY_MS = 1000 };  // In an idle queue, those that come of age within this time share a tick.
 
 void queue_keep_release(struct queue_fsm *f)
 {
     struct queue_kept *k = queue_fsm_kept(f);
     if (k) {
         kept_list_clear(&k->list);
+        kept_list_clear(&k->poison);
         kept_stretches_clear(&k->stretches);
         free(k);
         f->extra->kept = NULL;
     }
 }
 
-static bool has_policy(const struct queue_fsm *f)
+bool kept_has_policy(const struct queue_fsm *f)
 {
     return queue_rules_keep(queue_rules_of(&f->settings));
 }
 
-static void begin_keeping(struct queue_fsm *f)
+struct queue_kept *kept_begin(struct queue_fsm *f)
 {
     if (!queue_fsm_kept(f)) {
+        const bool has_poison_list = kept_poison_applies(f);
         queue_fsm_make_extra(f)->kept = mem_zalloc(sizeof(struct queue_kept));
+        f->extra->kept->has_poison_list = has_poison_list;
     }
+    return f->extra->kept;
+}
+
+// Poison messages do not depend on the policy, so they stay.
+static void end_policy(struct queue_fsm *f)
+{
+    struct queue_kept *k = queue_fsm_kept(f);
+    if (!k || k->poison.count == 0) {
+        queue_keep_release(f);
+        return;
+    }
+    kept_list_clear(&k->list);
+    kept_stretches_clear(&k->stretches);
+    k->owed = (struct queue_load){0};
 }
 
 void queue_keep_configure(struct queue_fsm *f, bool had_policy)
 {
-    if (has_policy(f)) {
-        begin_keeping(f);
+    if (kept_has_policy(f)) {
+        kept_begin(f);
     } else if (had_policy) {
-        queue_keep_release(f);
+        end_policy(f);
     }
 }
 
-static uint64_t now_of(const struct queue_fsm *f)
+uint64_t kept_now(const struct queue_fsm *f)
 {
     return f->stamp_ms > 0 ? min_u64((uint64_t)f->stamp_ms, KEPT_TIME_MAX) : 0;
 }
@@ -55,7 +70,7 @@ struct queue_settings queue_keep_extend(const struct queue_fsm *f, const struct 
                                         struct queue_rules *rules)
 {
     const struct queue_kept *k = queue_fsm_kept(f);
-    if (!k || k->list.count == 0 || !has_policy(f) || queue_rules_keep(queue_rules_of(next)) ||
+    if (!k || k->list.count == 0 || !kept_has_policy(f) || queue_rules_keep(queue_rules_of(next)) ||
         !feature_is_enabled(FEATURE_KEPT_GRACE, f->command_level)) {
         return *next;
     }
@@ -64,7 +79,7 @@ struct queue_settings queue_keep_extend(const struct queue_fsm *f, const struct 
     rules->keep_for_ms = former->keep_for_ms;
     rules->keep_max_bytes = former->keep_max_bytes;
     rules->keep_ends_at_ms =
-        former->keep_ends_at_ms != 0 ? former->keep_ends_at_ms : (int64_t)now_of(f) + QUEUE_KEEP_GRACE_MS;
+        former->keep_ends_at_ms != 0 ? former->keep_ends_at_ms : (int64_t)kept_now(f) + QUEUE_KEEP_GRACE_MS;
     struct queue_settings extended = *next;
     extended.rules = rules;
     return extended;
@@ -85,23 +100,28 @@ static void end_grace(struct queue_fsm *f)
     next.rules = queue_rules_are_set(&rules) ? &rules : NULL;
     queue_settings_copy(&f->settings, &next);
     queue_settings_release(&former);
-    queue_keep_release(f);
+    end_policy(f);
 }
 
 // ---- in ----
 
+struct kept_message kept_message_of(const struct queue_fsm *f, queue_ref ref, enum kept_reason reason)
+{
+    return (struct kept_message){.index = queue_ref_index(ref),
+                                 .left_at = kept_now(f),
+                                 .size = (uint32_t)queue_fsm_size(f, ref),
+                                 .reason = reason};
+}
+
 void queue_keep_add(struct queue_fsm *f, queue_ref ref, enum kept_reason reason)
 {
-    kept_list_push(&f->extra->kept->list, (struct kept_message){.index = queue_ref_index(ref),
-                                                                .left_at = now_of(f),
-                                                                .size = (uint32_t)queue_fsm_size(f, ref),
-                                                                .reason = reason});
+    kept_list_push(&f->extra->kept->list, kept_message_of(f, ref, reason));
 }
 
 void queue_keep_without_policy(struct queue_fsm *f, queue_ref ref)
 {
-    if (!has_policy(f)) {
-        begin_keeping(f);
+    if (!kept_has_policy(f) && !kept_poison_applies(f)) {
+        kept_begin(f);
         queue_keep_add(f, ref, KEPT_DROPPED);
     }
 }
@@ -145,7 +165,7 @@ static void keep_buckets_one_by_one(struct queue_fsm *f)
 void queue_keep_purged(struct queue_fsm *f)
 {
     struct queue_kept *k = queue_fsm_kept(f);
-    if (!k || !has_policy(f)) {
+    if (!k || !kept_has_policy(f)) {
         return;
     }
     const uint64_t bytes_with_ready = k->list.bytes + f->ready_bytes;
@@ -159,7 +179,7 @@ void queue_keep_purged(struct queue_fsm *f)
     if (f->big || f->ready_count < QUEUE_CHUNK_REFS) {
         keep_buckets_one_by_one(f);
     } else {
-        kept_list_adopt(&k->list, &f->ready, bytes_with_ready - k->list.bytes, now_of(f));
+        kept_list_adopt(&k->list, &f->ready, bytes_with_ready - k->list.bytes, kept_now(f));
     }
     keep_heap(f, &f->extra->delayed);
     for (size_t i = 0; i < f->extra->schedule.count; i++) {
@@ -185,7 +205,11 @@ uint32_t queue_keep_forget(struct queue_fsm *f, struct span indexes, bool remove
         }
     }
     kept_stretches_drop_holding(&k->stretches, ascending, count);
-    const uint32_t removed = removes_kept ? kept_list_remove(&k->list, ascending, count) : 0;
+    uint32_t removed = 0;
+    if (removes_kept) {
+        removed =
+            kept_list_remove(&k->list, ascending, count) + kept_list_remove(&k->poison, ascending, count);
+    }
     free(ascending);
     return removed;
 }
@@ -213,7 +237,7 @@ static bool is_shedding(const struct queue_kept *k)
 static bool has_too_many(const struct queue_fsm *f)
 {
     const struct kept_list *l = &f->extra->kept->list;
-    if (!has_policy(f)) {
+    if (!kept_has_policy(f)) {
         return l->count > QUEUE_KEEP_DEFAULT_MESSAGES || l->bytes > QUEUE_KEEP_DEFAULT_BYTES;
     }
     const int64_t max_bytes = queue_rules_of(&f->settings)->keep_max_bytes;
@@ -231,7 +255,7 @@ static uint64_t oldest_ends_at(const struct queue_fsm *f)
         return 0;
     }
     const int64_t keep_for_ms =
-        has_policy(f) ? queue_rules_of(&f->settings)->keep_for_ms : QUEUE_KEEP_DEFAULT_MS;
+        kept_has_policy(f) ? queue_rules_of(&f->settings)->keep_for_ms : QUEUE_KEEP_DEFAULT_MS;
     if (keep_for_ms <= 0) {
         return UINT64_MAX;
     }
@@ -243,7 +267,7 @@ static void trim(struct queue_fsm *f, struct queue_kept *k)
 {
     uint64_t highest = 0;
     uint32_t trimmed = 0;
-    for (; trimmed < TRIM_PER_COMMAND && oldest_ends_at(f) <= now_of(f); trimmed++) {
+    for (; trimmed < KEPT_TRIM_PER_COMMAND && oldest_ends_at(f) <= kept_now(f); trimmed++) {
         const struct kept_message m = kept_list_pop(&k->list);
         highest = max_u64(highest, m.index);
         if (is_shedding(k)) {
@@ -265,10 +289,11 @@ static void trim(struct queue_fsm *f, struct queue_kept *k)
 void queue_keep_end_command(struct queue_fsm *f, uint64_t index, size_t payload_bytes, bool has_stored)
 {
     struct queue_kept *k = f->extra->kept;
-    if (!has_policy(f)) {  // Most messages leave without being kept, so there are no stretches.
+    kept_poison_trim(f);
+    if (!kept_has_policy(f)) {  // Most messages leave without being kept, so there are no stretches.
         const bool was_shedding = is_shedding(k);  // The replica has still to read `shed` then.
         trim(f, k);
-        if (k->list.count == 0 && !was_shedding) {
+        if (k->list.count + k->poison.count == 0 && !was_shedding) {
             queue_keep_release(f);
         }
         return;
@@ -279,18 +304,21 @@ void queue_keep_end_command(struct queue_fsm *f, uint64_t index, size_t payload_
         kept_stretches_add_filler(&k->stretches, index, payload_bytes);
     }
     trim(f, k);
-    if (grace_ends_at(f) <= now_of(f)) {
+    if (grace_ends_at(f) <= kept_now(f)) {
         end_grace(f);
     }
 }
 
 uint64_t queue_keep_due(const struct queue_fsm *f)
 {
-    const uint64_t ends_at = queue_fsm_kept(f) ? min_u64(oldest_ends_at(f), grace_ends_at(f)) : UINT64_MAX;
+    if (!queue_fsm_kept(f)) {
+        return 0;
+    }
+    const uint64_t ends_at = min_u64(min_u64(oldest_ends_at(f), kept_poison_ends_at(f)), grace_ends_at(f));
     if (ends_at == UINT64_MAX) {
         return 0;
     }
-    return ends_at <= now_of(f) ? 1 : ends_at + TICK_DELAY_MS;
+    return ends_at <= kept_now(f) ? 1 : ends_at + TICK_DELAY_MS;
 }
 
 // ---- counts ----
@@ -298,18 +326,22 @@ uint64_t queue_keep_due(const struct queue_fsm *f)
 uint64_t queue_keep_live_count(const struct queue_fsm *f)
 {
     const struct queue_kept *k = queue_fsm_kept(f);
-    return k ? k->list.count + k->stretches.fillers : 0;
+    return k ? k->list.count + k->poison.count + k->stretches.fillers : 0;
 }
 
 uint64_t queue_keep_bytes(const struct queue_fsm *f)
 {
     const struct queue_kept *k = queue_fsm_kept(f);
-    return k ? sizeof(*k) + k->list.count * sizeof(struct kept_disk) + k->stretches.items.len : 0;
+    return k ? sizeof(*k) + (k->list.count + k->poison.count) * sizeof(struct kept_disk) +
+                   k->stretches.items.len
+             : 0;
 }
 
 void queue_keep_check(const struct queue_fsm *f)
 {
     if (queue_fsm_kept(f)) {
         kept_list_check(&f->extra->kept->list);
+        kept_list_check(&f->extra->kept->poison);
+        assert(f->extra->kept->has_poison_list || f->extra->kept->poison.count == 0);
     }
 }

@@ -9,15 +9,17 @@
 #include "node/queue/fifo/queue_fsm.h"
 
 struct queue_kept {
-    struct kept_list list;
+    struct kept_list list;    // What a policy keeps.
+    struct kept_list poison;  // What the default delivery limit has removed (kept_poison.c).
+    bool has_poison_list;     // Otherwise the queue is at level 9 or below, and has those in `list` too.
     struct kept_stretches stretches;
     struct queue_load owed;  // What QUEUE_COMMAND_SHED still asks for. It ends when either number is 0.
     struct queue_load shed;  // Not state: what such commands have removed since the replica last reset it.
     bool wants_snapshot;     // Not state: the log still has what they have removed.
 };
 
-// Without a policy, a queue keeps only what its default delivery limit removes, within these limits. They
-// decide replicated state, so changing one needs a new cluster level.
+// Frozen: at level 9, a queue without a policy keeps what its default delivery limit removes within these
+// limits.
 enum {
     QUEUE_KEEP_DEFAULT_MS = 7 * 24 * 3600 * 1000,
     QUEUE_KEEP_DEFAULT_MESSAGES = 100000,
@@ -30,8 +32,19 @@ static inline struct queue_kept *queue_fsm_kept(const struct queue_fsm *f)
     return f->extra ? f->extra->kept : NULL;
 }
 
-// The default delivery limit is about to remove the message. It does nothing if a policy will keep that.
+// Frozen, for level 9: the default delivery limit is about to remove the message. It does nothing if a policy
+// will keep that, or at a later level.
 void queue_keep_without_policy(struct queue_fsm *f, queue_ref ref);
+
+// ---- poison messages (kept_poison.c) ----
+
+// Whether a message that has died in this way is a poison message, unless a dead-letter queue takes it.
+bool queue_keep_takes_poison(const struct queue_fsm *f, struct queue_death death,
+                             const struct queue_settings *at_death);
+// Before the message is dropped, and in place of queue_keep.
+void queue_keep_poison(struct queue_fsm *f, queue_ref ref);
+struct queue_load queue_keep_poison_load(const struct queue_fsm *f);
+void queue_keep_begin_command(struct queue_fsm *f);  // For a queue that keeps, once the level is known.
 
 // ---- These do nothing, or return 0, for a queue that does not keep. ----
 
@@ -69,13 +82,14 @@ void queue_keep_end_command(struct queue_fsm *f, uint64_t index, size_t payload_
 
 // ---- snapshots and views (kept_snapshot.c) ----
 
-enum { QUEUE_TAG_KEPT_STATE = 42, QUEUE_TAG_KEPT_MESSAGES = 43 };
+enum { QUEUE_TAG_KEPT_STATE = 42, QUEUE_TAG_KEPT_MESSAGES = 43, QUEUE_TAG_KEPT_POISON = 44 };
 
 struct kept_frozen {
     struct queue_kept kept;
     bool has_written_state;
     size_t stretches_written;
-    uint32_t blocks_written;
+    uint32_t blocks_written, poison_blocks_written;
+    bool has_written_poison;
 };
 // NULL for a queue that does not keep. The next four take that.
 struct kept_frozen *kept_freeze(const struct queue_fsm *f);
@@ -87,4 +101,5 @@ void kept_frozen_free(struct kept_frozen *z);
 // Each reads a chunk behind its tag.
 MUST_USE enum rc kept_restore_state(struct queue_fsm *f, struct reader *in);
 MUST_USE enum rc kept_restore_messages(struct queue_fsm *f, struct reader *in);
+MUST_USE enum rc kept_restore_poison(struct queue_fsm *f, struct reader *in);
 MUST_USE enum rc kept_restore_end(const struct queue_fsm *f);  // Checks them against the rest of the state.

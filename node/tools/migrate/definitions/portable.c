@@ -217,19 +217,12 @@ static bool reduce_binding(void *ctx, json_t *entry)
 
 // ---- what definitions do not show ----
 
-// Without a policy, a queue keeps only what its default delivery limit has removed. RabbitMQ would have
-// dropped that, so it is named but needs no flag.
 static void report_kept(struct reduction *r, json_t *queue, long long count)
 {
     char detail[120];
     snprintf(detail, sizeof(detail), "%lld kept messages stay in Warren; first replay those that are needed",
              count);
-    json_t *policy = json_object_get(queue, "effective_policy_definition");
-    if (json_object_get(policy, "keep-for") || json_object_get(policy, "keep-max-bytes")) {
-        lose(r, "kept", queue, detail, "");
-    } else {
-        migration_report(r->migration, "kept", queue, "skip", PLAN_NO_COUNT, detail);
-    }
+    lose(r, "kept", queue, detail, "");
 }
 
 static void report_messages_that_stay(struct reduction *r)
@@ -256,13 +249,12 @@ static void report_messages_that_stay(struct reduction *r)
 static json_t *survey_vhost(struct reduction *r, const char *vhost)
 {
     struct migration *m = r->migration;
-    json_t *queues,
-        *error = migration_list(m, "list_queues", vhost,
-                                json_pack("[s, s, s, s, s, s, s, s, s, s, s, s]", "vhost", "name",
-                                          "exclusive", "auto_delete", "consumers", "paused", "messages",
-                                          "messages_delayed", "messages_dlx", "messages_kept",
-                                          "message_bytes", "effective_policy_definition"),
-                                &queues);
+    json_t *queues, *error = migration_list(m, "list_queues", vhost,
+                                            json_pack("[s, s, s, s, s, s, s, s, s, s, s]", "vhost", "name",
+                                                      "exclusive", "auto_delete", "consumers", "paused",
+                                                      "messages", "messages_delayed", "messages_dlx",
+                                                      "messages_kept", "message_bytes"),
+                                            &queues);
     json_object_update_new(r->counts, restore_index(queues));
     json_decref(queues);
     if (answer_exit(error) == EXIT_USAGE) {  // An older node lacks a column.

@@ -13,7 +13,8 @@ static void start(uint32_t count)
 
 static uint64_t count_kept(void)
 {
-    return queue_fsm_kept(&k.fsm) ? queue_fsm_kept(&k.fsm)->list.count : 0;
+    const struct queue_kept *kept = queue_fsm_kept(&k.fsm);
+    return kept ? kept->list.count + kept->poison.count : 0;
 }
 
 static void let_time_pass(int64_t ms)
@@ -316,11 +317,11 @@ START_TEST(a_close_in_several_parts_blames_one_message)
 }
 END_TEST
 
-// ---- keeping ----
+// ---- keeping at level 9; test_kept_poison.c has the later rule ----
 
 static void start_with_one_removed(void)
 {
-    start(5);
+    start_at(feature_level(FEATURE_POISON_BLAME), kit_settings(), 5, 0);
     habits = (struct habits){0};
     crash_all(21, 0);
     ck_assert_uint_eq(count_kept(), 1);
@@ -368,7 +369,7 @@ START_TEST(without_a_policy_the_kept_messages_are_bounded)
 {
     const uint32_t size = _i ? QUEUE_REF_SIZE_MAX / 2 + 1 : 1;
     const uint64_t most = _i ? QUEUE_KEEP_DEFAULT_BYTES / size : QUEUE_KEEP_DEFAULT_MESSAGES;
-    start(0);
+    start_at(feature_level(FEATURE_POISON_BLAME), kit_settings(), 0, 0);
     for (uint64_t n = 0; n < most + 2; n++) {
         queue_keep_without_policy(&k.fsm, queue_ref_make(++k.index, size));
     }
