@@ -3,15 +3,24 @@
 #include "consensus/peer/join.h"
 #include "consensus/peer/pb.h"
 #include "node/base/mem.h"
+#include "node/base/reader.h"
 #include "proto/cluster_peer.pb-c.h"
 #include <stdlib.h>
+
+uint64_t join_disk_id(struct span store_id)
+{
+    struct reader r = reader_of(store_id);
+    return reader_u64(&r);
+}
 
 void join_request_encode(struct buf *to, const struct join_request *r)
 {
     Warren__Peer__Join m;
     warren__peer__join__init(&m);
     m.token = r->token;
-    m.has_data = r->has_data;
+    m.has_data = r->has_data || r->given_up_disk == 0;
+    m.is_empty = !r->has_data;
+    m.given_up_disk = r->given_up_disk;
     m.node_name = (char *)r->name;
     m.address = (char *)r->address;
     m.store_id = pb_borrow(r->store_id, STORE_ID_BYTES);
@@ -24,7 +33,8 @@ enum rc join_request_decode(struct span envelope, struct join_request *out)
     if (!m) {
         return RC_MALFORMED;
     }
-    *out = (struct join_request){.token = m->token, .has_data = m->has_data};
+    *out = (struct join_request){
+        .token = m->token, .has_data = m->has_data && !m->is_empty, .given_up_disk = m->given_up_disk};
     bool is_good = m->node_name[0] != 0 && pb_text(out->name, PEER_NAME_MAX, m->node_name) &&
                    pb_text(out->address, PEER_ADDRESS_MAX, m->address) &&
                    pb_bytes(out->store_id, STORE_ID_BYTES, m->store_id);
@@ -88,7 +98,7 @@ static bool reply_take(const Warren__Peer__JoinReply *m, struct join_reply *out)
     *out = (struct join_reply){
         .token = m->token,
         // A result from a later version is a refusal.
-        .result = m->result <= JOIN_REFUSED ? (enum join_result)m->result : JOIN_REFUSED,
+        .result = m->result <= JOIN_DISK_NEEDED ? (enum join_result)m->result : JOIN_REFUSED,
         .node_id = m->node_id,
         .replica_id = m->replica_id,
         .members_len = (uint32_t)m->n_members,

@@ -12,13 +12,18 @@ enum join_result {
     JOIN_RETRY = 1,       // No leader or no majority now, or another change is under way: ask again.
     JOIN_NAME_TAKEN = 2,  // The name is a living member's (text).
     JOIN_REFUSED = 3,     // The cluster has no place for another member (text).
+    JOIN_DISK_NEEDED = 4,  // The member of that name has the only copy of queues (text).
 };
+
+#define JOIN_ANY_DISK UINT64_MAX
 
 enum { JOIN_META_MEMBERS_MAX = 64, JOIN_NODES_MAX = 256 };
 
 struct join_request {
     uint64_t token;  // Repeated in the answer.
     bool has_data;   // A disk that vouches for nothing is still there; it is wiped after JOIN_OK.
+    // The lost disk whose queues the operator has given up, as join_disk_id names it. 0 is none, and JOIN_ANY_DISK any.
+    uint64_t given_up_disk;
     uint8_t store_id[STORE_ID_BYTES];
     char name[PEER_NAME_MAX + 1];
     char address[PEER_ADDRESS_MAX + 1];
@@ -51,6 +56,9 @@ struct join_reply {
     char ask_address[PEER_ADDRESS_MAX + 1];
     struct join_node *nodes;  // JOIN_NODES_MAX at most. Owned after decoding: join_reply_deinit.
 };
+
+// The short form of a store id, by which operators name a disk.
+uint64_t join_disk_id(struct span store_id);
 
 // Append an envelope.
 void join_request_encode(struct buf *to, const struct join_request *r);

@@ -9,11 +9,18 @@
 // queues follow the records: the new replicas come as learners, those of the retired id leave (member.c; the
 // queues' reconciliation).
 //
+// An empty data directory may also be a volume that is not mounted. So a member that has the only copy of a
+// durable queue is replaced only if the request gives up its disk. Until then that disk can come back.
+//
 // Nothing here makes anybody vote: a blank node is no member of any group before a committed configuration
 // names its ids.
+#include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/utf8.h"
+#include "node/broker/placement/only_copy.h"
 #include "node/cluster/cluster.h"
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -170,11 +177,8 @@ static void look_at_vhost(void *ctx, struct broker_vhost *v, struct span name)
 
 // The node still has the disk, however doubtful: it may hold what a queue without a majority of its other
 // members lacks.
-static bool is_needed(struct cluster *n, const struct join_request *q, struct voters *v)
+static bool is_damaged_disk_needed(struct cluster *n, const struct join_request *q, struct voters *v)
 {
-    if (!q->has_data) {
-        return false;
-    }
     struct at_risk r = {.voters = v};
     broker_vhost_each(n->broker, look_at_vhost, &r);
     if (r.count > 0) {
@@ -189,6 +193,67 @@ static bool is_needed(struct cluster *n, const struct join_request *q, struct vo
         refuse(n, q, JOIN_RETRY, text, NULL);
     }
     return r.count > 0;
+}
+
+// The queues of which a member has the only copy. The first few are named, as far as a refusal has room.
+struct only_copies {
+    struct broker *broker;
+    uint32_t node_id;
+    struct span vhost;
+    uint32_t count, named;
+    struct buf names;
+};
+
+static void note_only_copy(void *ctx, const struct broker_queue *q)
+{
+    enum { NAME_BYTES = 120, VHOST_BYTES = 50, ENOUGH_BYTES = 160 };
+    struct only_copies *c = ctx;
+    if (!broker_queue_is_only_on(c->broker, q, c->node_id)) {
+        return;
+    }
+    c->count++;
+    if (c->names.len < ENOUGH_BYTES) {
+        buf_printf(&c->names, "%s'", c->named++ > 0 ? ", " : "");
+        buf_span_bytes(&c->names, utf8_start(span_str(escape_name(q->name).text), NAME_BYTES));
+        buf_printf(&c->names, "' in vhost '");
+        buf_span_bytes(&c->names, utf8_start(span_str(escape_name(c->vhost).text), VHOST_BYTES));
+        buf_u8(&c->names, '\'');
+    }
+}
+
+static void note_only_copies(void *ctx, struct broker_vhost *v, struct span name)
+{
+    ((struct only_copies *)ctx)->vhost = name;
+    broker_queue_each(v, note_only_copy, ctx);
+}
+
+static bool is_lost_disk_needed(struct cluster *n, const struct join_request *q, const struct broker_node *known)
+{
+    struct only_copies c = {.broker = n->broker, .node_id = known->node_id};
+    broker_vhost_each(n->broker, note_only_copies, &c);
+    if (c.count == 0) {
+        return false;
+    }
+    if (c.count > c.named) {
+        buf_printf(&c.names, " and %u more", c.count - c.named);
+    }
+    buf_u8(&c.names, '\0');
+    const char *names = (const char *)c.names.ptr;
+    const uint64_t disk = join_disk_id(known->store_id);
+    const bool is_given_up = q->given_up_disk == JOIN_ANY_DISK || (disk != 0 && q->given_up_disk == disk);
+    if (is_given_up) {
+        log_warning("the disk of node %s is given up on request, with the only copy of %s", q->name, names);
+    } else {
+        char text[PEER_TEXT_MAX + 1];
+        snprintf(text, sizeof(text),
+                 "this node's data directory is empty, and its former one has the only copy of %s. Mount that "
+                 "volume and restart the node. Only if it is lost for good, give up those messages: set "
+                 "warren.give_up_lost_disk = %016" PRIx64 " and restart the node",
+                 names, disk);
+        refuse(n, q, JOIN_DISK_NEEDED, text, NULL);
+    }
+    buf_deinit(&c.names);
+    return !is_given_up;
 }
 
 static void make_record(struct cluster *n, const struct join_request *q, const struct broker_node *known)
@@ -273,7 +338,7 @@ static void answer(struct cluster *n, const struct join_request *q)
         admit_new(n, q);
         break;
     case ADMISSION_REPLACE:
-        if (!is_needed(n, q, &voters)) {
+        if (q->has_data ? !is_damaged_disk_needed(n, q, &voters) : !is_lost_disk_needed(n, q, known)) {
             make_record(n, q, known);
         }
         break;

@@ -99,6 +99,7 @@ struct cluster {
     uint8_t lost_cluster_id[CLUSTER_ID_BYTES];
     bool is_healing;    // Blank after that, by the note: joins whoever of the cluster is there.
     bool is_rejoining;  // Blank by the note of rejoin.c: joins `joined_to` and nobody else.
+    bool was_reset;     // Its data was deleted on request, so it gives up what its member had.
     bool is_probing;    // Alone in its cluster: waits for a greeting of `joined_to`.
     void (*join_done)(void *arg, enum rc rc, const char *text);
     void *join_arg;
@@ -119,7 +120,7 @@ struct cluster {
     char waiting[WAITING_BYTES];  // What the node waits for; empty: it is up.
     char waiting_logged[WAITING_BYTES];
     // The cause of that wait, for doctor's advice. It is set after node_wait_for, which resets it.
-    enum { WAITS_FOR_OTHER, WAITS_FOR_DISK_SPACE, WAITS_FOR_PLACE } waiting_cause;
+    enum { WAITS_FOR_OTHER, WAITS_FOR_DISK_SPACE, WAITS_FOR_PLACE, WAITS_FOR_OWN_DISK } waiting_cause;
     void (*stop_requested)(void);  // Main thread's.
     _Atomic bool
         shared_restart;  // After having stopped the process starts itself again. Read by main, acquire.

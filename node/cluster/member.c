@@ -150,7 +150,7 @@ bool member_start_metadata(struct cluster *n)
         log_critical(
             "the log of the metadata group is lost on this node, and with it what the node had promised. On "
             "another member: `warrenctl "
-            "forget_cluster_node %s`; then move %s away and start the node: it joins anew and is filled "
+            "forget_cluster_node --force %s`; then move %s away and start the node: it joins anew and is filled "
             "again, without its classic queues. `warren --rescue` saves those from that directory",
             n->config->node_name, n->config->data_dir);
         n->hooks.fail(n->hooks.ctx);
@@ -225,6 +225,7 @@ void member_ask(struct cluster *n, const char *via)
     // The answer to a node with data costs a look at all queues.
     retry_later(&n->join_retry, n->is_lost ? RETRY_UNANSWERED : RETRY_FAILED, now_ns());
     struct join_request r = {.token = ++n->join_token, .has_data = n->is_lost};
+    r.given_up_disk = n->was_reset ? JOIN_ANY_DISK : n->config->given_up_disk;
     memcpy(r.store_id, n->identity.store_id, sizeof(r.store_id));
     snprintf(r.name, sizeof(r.name), "%s", n->config->node_name);
     snprintf(r.address, sizeof(r.address), "%s", n->config->advertised_address);
@@ -298,7 +299,9 @@ static void on_join_reply(struct cluster *n, const struct frame *f)
             joined(n, &r);
         } else {
             node_wait_for(n, "%s did not let this node in: %s", n->via, r.text);
-            n->waiting_cause = r.result == JOIN_REFUSED ? WAITS_FOR_PLACE : WAITS_FOR_OTHER;
+            n->waiting_cause = r.result == JOIN_REFUSED       ? WAITS_FOR_PLACE
+                               : r.result == JOIN_DISK_NEEDED ? WAITS_FOR_OWN_DISK
+                                                              : WAITS_FOR_OTHER;
             ask_there(n, &r);
             if (r.result != JOIN_RETRY) {
                 n->join_retry.at_ns = now_ns() + retry_longest_ns(RETRY_FAILED);  // Only an operator can cure it.

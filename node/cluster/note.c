@@ -192,6 +192,7 @@ enum rc note_wipe(struct disk *d)
 enum rc note_finish_reset(struct disk *d)
 {
     TRY(wipe_all(&(struct wipe){.disk = d}));
+    TRY(disk_replace(d, ".", RESET_FILE, span_str("")));
     return note_remove(d);
 }
 

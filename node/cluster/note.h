@@ -11,6 +11,7 @@
 
 #define NOTE_FILE "rejoin"
 #define STALE_FILE "stale"  // Marks an old copy of a data directory (stale.c).
+#define RESET_FILE "was-reset"  // From a reset until the node has joined a cluster (admission.c).
 
 enum note_kind { NOTE_WIPE, NOTE_JOIN, NOTE_LOST, NOTE_RESET };
 struct note {
@@ -27,7 +28,7 @@ MUST_USE enum rc note_write(struct disk *d, const struct note *t);  // Durable w
 MUST_USE enum rc note_remove(struct disk *d);                       // Durable likewise. RC_NO_FILE.
 // Erases logs, segments, metadata, the mark of a failed disk and, last, the identity. May be repeated after a crash.
 MUST_USE enum rc note_wipe(struct disk *d);
-// Wipes, and then removes the note.
+// Wipes, leaves RESET_FILE, and then removes the note.
 MUST_USE enum rc note_finish_reset(struct disk *d);
 // The number N of the directory set-aside-N that note_set_aside uses.
 uint32_t note_aside_number(struct disk *d);

@@ -80,6 +80,7 @@ enum rc rejoin_prepare(struct cluster *n)
 
 enum rc rejoin_check(struct cluster *n)
 {
+    TRY(disk_has_file(n->disk, RESET_FILE, &n->was_reset));
     if (!n->is_rejoining || identity_is_blank(&n->identity)) {
         return RC_OK;
     }
@@ -91,6 +92,10 @@ enum rc rejoin_check(struct cluster *n)
 void rejoin_joined(struct cluster *n)
 {
     n->joined_to[0] = '\0';
+    if (n->was_reset) {
+        n->was_reset = false;
+        (void)!n->disk->unlink(n->disk, RESET_FILE);  // It means nothing beside the identity of a member.
+    }
     if (n->is_rejoining) {
         n->is_rejoining = n->is_healing = false;
         if (note_remove(n->disk) != RC_OK) {
@@ -436,7 +441,7 @@ static void check_queue(void *ctx, const struct broker_queue *q)
 {
     struct queue_check *c = ctx;
     if (!queue_is_replicated(q->target)) {
-        return;  // It is deleted with its node, as in RabbitMQ.
+        return;  // It is deleted with its node. The command has seen to it that this was asked for.
     }
     const enum broker_queue_without how = broker_queue_without(q, c->leaving, is_known, c);
     if (how == QUEUE_DIES && c->count++ == 0) {

@@ -222,6 +222,7 @@ struct node_config {
     uint64_t wal_file_bytes;
     uint32_t wal_align;
     bool steps_back_when_slow;
+    uint64_t given_up_disk;  // As in struct join_request: 0 is none, and UINT64_MAX any.
     uint32_t hung_worker_timeout_ms;  // Or CONFIG_UNLIMITED.
     uint32_t flood_delay_percent;  // 0: floods have no window.
 

@@ -5,6 +5,10 @@
 //     u16 length of all these bytes | str8 secret | str8 cluster name | u8 number of nodes |
 //     for each node: str8 name, str8 address (empty if it is the usual one) | u32 CRC32C of all before
 //
+// A token that gives up a disk begins with JOIN_TOKEN_DISK_PREFIX, and has this before its checksum:
+//
+//     str8 name of the disk's node | u64 the disk
+//
 // What a token says goes into a configuration file, so decoding checks it as strictly as a command line.
 #include "node/config/join_token.h"
 #include "node/base/crc32c.h"
@@ -19,6 +23,8 @@
 #define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
 
 enum { DIGIT_BITS = 5, DIGIT_MASK = (1 << DIGIT_BITS) - 1, BYTE_BITS = 8 };
+
+static_assert(sizeof(JOIN_TOKEN_PREFIX) == sizeof(JOIN_TOKEN_DISK_PREFIX), "decoding skips either alike");
 
 static const char alphabet[] = "abcdefghijklmnopqrstuvwxyz234567";
 
@@ -213,10 +219,14 @@ void join_token_encode(const struct join_token *t, struct buf *out)
         buf_str8(&body, span_str(node->name));
         buf_str8(&body, span_str(join_token_node_has_usual_address(node) ? "" : node->address));
     }
+    if (t->given_up_disk != 0) {
+        buf_str8(&body, span_str(t->replaced_node));
+        buf_u64(&body, t->given_up_disk);
+    }
     buf_u16(&bytes, (uint16_t)(sizeof(uint16_t) + body.len + sizeof(uint32_t)));
     buf_span_bytes(&bytes, buf_span(&body));
     buf_u32(&bytes, crc32c(0, bytes.ptr, bytes.len));
-    buf_printf(out, JOIN_TOKEN_PREFIX);
+    buf_printf(out, "%s", t->given_up_disk != 0 ? JOIN_TOKEN_DISK_PREFIX : JOIN_TOKEN_PREFIX);
     put_base32(buf_span(&bytes), out);
     buf_deinit(&body);
     buf_deinit(&bytes);
@@ -258,6 +268,10 @@ static bool is_sound(struct span bytes, const char *text, struct join_token *t)
     bool is_valid = count > 0 && join_token_set_cluster(t, name, secret, &ignored);
     for (uint8_t i = 0; is_valid && i < count; i++) {
         is_valid = read_node(&r, t, &ignored);
+    }
+    if (is_valid && span_starts_with(span_str(text), JOIN_TOKEN_DISK_PREFIX)) {
+        is_valid = copy_text(t->replaced_node, reader_str8(&r)) && join_token_find(t, t->replaced_node);
+        t->given_up_disk = reader_u64(&r);
     }
     if (is_valid) {
         join_token_encode(t, &again);
@@ -304,6 +318,7 @@ enum rc join_token_decode(struct span pasted, struct join_token *out, struct buf
     struct buf cleaned = {0};
     clean(pasted, &cleaned);
     const char *text = (const char *)cleaned.ptr, *start = strstr(text, JOIN_TOKEN_PREFIX);
+    start = start ? start : strstr(text, JOIN_TOKEN_DISK_PREFIX);
     enum rc rc = RC_MALFORMED;
     if (start) {
         rc = decode_from_prefix(start, out, why);

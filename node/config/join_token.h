@@ -5,7 +5,8 @@
 #include "node/base/buf.h"
 #include "node/base/limits.h"
 
-#define JOIN_TOKEN_PREFIX "warren1_"  // The digit is the version of the format.
+#define JOIN_TOKEN_PREFIX "warren1_"       // The digit is the version of the format.
+#define JOIN_TOKEN_DISK_PREFIX "warren2_"  // Of a token that gives up a disk.
 
 enum {
     JOIN_TOKEN_TEXT_BYTES = 256,    // Of each text, with its NUL.
@@ -23,6 +24,8 @@ struct join_token {
     char cluster_name[JOIN_TOKEN_TEXT_BYTES];
     struct join_token_node nodes[LIMIT_MEMBERS];  // Sorted by name, so that one cluster has one token.
     uint32_t nodes_count;
+    uint64_t given_up_disk;                     // For warren.give_up_lost_disk, or 0.
+    char replaced_node[JOIN_TOKEN_TEXT_BYTES];  // With that, the one of `nodes` whose disk it was.
 };
 
 // Reads [NAME@]HOST[:PORT]. This and the next functions append the reason to `why` if they fail.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The keys for the node, its cluster, and its memory and disk.
 #include "node/config/loader.h"
+#include <stdlib.h>
 
 #define CONFIG_OWNER struct node_config
 
@@ -40,6 +41,16 @@ static bool set_peer_address(struct node_config *c, const char *rest, const char
     struct config_peer *p = config_peer_named(c, rest);
     const char *address = strchr(value, ':') ? value : config_text(c, "0.0.0.0:%s", value);
     return p && (p->address = value_address(c, address)) != NULL;
+}
+
+static bool set_given_up_disk(struct node_config *c, const char *rest, const char *value)
+{
+    enum { DIGITS = 16 };
+    (void)rest;
+    const bool is_disk = strlen(value) == DIGITS && strspn(value, "0123456789abcdefABCDEF") == DIGITS;
+    const bool is_any = strcmp(value, "any") == 0;
+    c->given_up_disk = is_disk ? strtoull(value, NULL, 16) : is_any ? UINT64_MAX : 0;
+    return is_disk || is_any || strcmp(value, "none") == 0;
 }
 
 static bool set_cluster_listener(struct node_config *c, const char *rest, const char *value)
@@ -116,6 +127,11 @@ const struct config_key config_cluster_keys[] = {
      "A second secret that also counts, so that the secret can be changed one node at a time."},
     {"warren.cluster_secret_accepted_file", KEY_FILE(cluster_secret_accepted_file), NULL,
      "A file whose first line is that second secret."},
+    {"warren.give_up_lost_disk",
+     KEY_CALL(set_given_up_disk, "none, any, or the 16 hexadecimal digits of a disk"), "none",
+     "Lets this node replace its member with an empty data directory, although the lost disk had the only "
+     "copy of durable queues. The waiting node's log names that disk. With `any`, a volume that is not "
+     "mounted loses those queues' messages too."},
     {"warren.cluster.listener", KEY_CALL(set_cluster_listener, "a port or address:port"), NULL,
      "Where the node listens for other nodes. The default is port 25672 on all addresses."},
     {"warren.cluster.advertised_address", KEY_TEXT(advertised_address), NULL,

@@ -3,7 +3,8 @@
 //
 // While we do not read a socket, the peer's heartbeats and even its close cannot reach us. Output that stands
 // still proves nothing then, because a peer that is stuck in a write may stop reading too. So such a peer is
-// never taken for dead. If no output waits, a heartbeat is written, which a closed socket answers with a reset.
+// never taken for dead. If no output waits, a heartbeat is written, which a closed socket answers with a
+// reset.
 //
 // The deadlines of slow peers count checks, so time in which the worker stood still is not held against a
 // peer. An idle connection has no check.

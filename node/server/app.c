@@ -154,7 +154,8 @@ static enum rc ask_to_forget(struct reset *r, const char *name, const char *addr
         !client_open_cluster(&client, config, name, address, client_now_ms() + CONNECT_MS, &r->text)) {
         return RC_NOT_CONNECTED;
     }
-    json_t *request = json_pack("{s:s, s:[s]}", "verb", "forget_cluster_node", "args", config->node_name);
+    json_t *request = json_pack("{s:s, s:[s], s:b}", "verb", "forget_cluster_node", "args", config->node_name,
+                                "is_reset", true);
     json_t *answer = NULL;
     const enum rc rc = client_ask(&client, request, client_now_ms() + FORGET_MS, NULL, NULL, &answer);
     const char *error = rc == RC_OK ? json_string_value(json_object_get(answer, "error")) : rc_text(rc);

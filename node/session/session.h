@@ -70,7 +70,7 @@ struct session_service_config {
     void (*random)(void *to, uint64_t bytes);  // For reply addresses, which must not be guessable.
     struct session_cluster cluster;
     struct session_quotas *quotas;
-    int64_t channels_max;  // Of the node; negative: no limit.
+    int64_t channels_max;            // Of the node; negative: no limit.
     uint64_t stopped_queue_wait_ns;  // From the end of a stopped node (stopped_queues.h). May be UINT64_MAX.
     struct login_config login;
     struct auth_node *auth_node;  // This and the next are as in struct auth_config.

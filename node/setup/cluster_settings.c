@@ -274,6 +274,9 @@ void cluster_settings_put(struct setup *s)
         cluster_file_put(s, "warren.cluster.tls.auth", "secret");
     }
     put_nodes(s);
+    if (strcmp(s->token.replaced_node, s->node->name) == 0 && c->given_up_disk != UINT64_MAX) {
+        cluster_file_put(s, "warren.give_up_lost_disk", setup_text("%016" PRIx64, s->token.given_up_disk));
+    }
     if (!setup_is_repeated(s) && !node_config_is_set(c, "default_queue_type")) {
         cluster_file_put(s, "default_queue_type", "quorum");
     }

@@ -156,7 +156,8 @@ void command_line_read_hosts(struct setup *s)
         setup_refuse(s, EX_USAGE, "name all hosts of the cluster, as in: warren init host1 host2 host3");
     }
     for (uint32_t i = 0; i < s->operands_count; i++) {
-        if (span_starts_with(span_str(s->operands[i]), JOIN_TOKEN_PREFIX)) {
+        const struct span word = span_str(s->operands[i]);
+        if (span_starts_with(word, JOIN_TOKEN_PREFIX) || span_starts_with(word, JOIN_TOKEN_DISK_PREFIX)) {
             setup_refuse(s, EX_USAGE, "init takes hosts. For a token, run `warren join`");
         }
         struct join_token_node node;

@@ -376,7 +376,7 @@ def test_forgotten_nodes_stay_out_unless_they_come_back_empty(trio):
     b.kill()
     wait_until(lambda: b.name not in a.running())
     p = a.ctl("forget_cluster_node", b.name, check=False)
-    assert p.returncode == 69 and "majority" in p.stderr and "'alone'" in p.stderr, "a node is not forgotten if a queue would be left without a majority"
+    assert p.returncode == 69 and "only copy" in p.stderr and "'alone'" in p.stderr, "a node is not forgotten if it has the only copy of a queue"
     a.ctl("-q", "delete_queue", "alone")
     p = a.ctl("forget_cluster_node", b.name)
     wait_until(lambda: a.members() == sorted([a.name, c.name]), details="expected: when that is deleted it is")

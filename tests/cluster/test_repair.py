@@ -172,7 +172,7 @@ def test_forgetting_a_node_names_the_queues_that_it_deletes():
         c.declare("n2", "elsewhere", CLASSIC)
         publish(c, "n3", "orders", range(3))
         c.do("kill", "n3")
-        said = forget(c, "n1", "n3", "-q")
+        said = forget(c, "n1", "n3", "-q", "--force")
         assert said.returncode == 0
         assert "deleted" in said.stderr
         assert "'orders' in vhost '/'" in said.stderr

@@ -228,12 +228,17 @@ def test_three_commands_give_an_encrypted_cluster_that_grows_and_heals_by_tokens
         further = two.shell("warrenctl join_token host4").stdout
         four.shell("warren join && warrenctl await_online_nodes 4", typed=further)
 
+        with three.connect("user-to-hide", "password-to-hide") as connection:
+            channel = connection.channel()
+            channel.queue_declare("on-host3", durable=True, arguments={"x-queue-type": "classic"})
         three.kill()
         wait_until(lambda: names[2] not in one.json("cluster_status")["running_nodes"], "the death of host3")
+        assert "'on-host3' in vhost '/'" in one.shell("warrenctl -s join_token host3").stderr
         replacing = one.shell("warrenctl join_token host3")
         assert "replaces warren@host3" in replacing.stderr
         empty = Host(directory / "empty", "host3", 3)
         empty.shell("warren join && warrenctl await_online_nodes 4", typed=replacing.stdout)
+        assert re.search("^warren.give_up_lost_disk = [0-9a-f]{16}$", empty.read(FILE), re.MULTILINE)
         wait_until(lambda: len(members_of(one, "queue-to-hide")) == 3, "the new replica")
         with empty.connect("user-to-hide", "password-to-hide") as connection:
             assert connection.channel().basic_get("queue-to-hide")[2] == words[0]

@@ -13,6 +13,7 @@ import pytest
 from every_type import NODES, REPLICATED, TYPES, Queues, start
 from probe import CONFIRMED, REFUSED, publish_to_each
 from raw_client import PERSISTENT, login
+from reshaping import give_up_disk
 from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector
@@ -113,7 +114,7 @@ def test_the_loss_of_one_disk_takes_only_its_classic_queues_messages(cluster):
     cluster.do("kill", "n1")
     cluster.volumes["n1"].empty()
     queues.check("n2", REPLICATED)
-    start(cluster, "n1")
+    give_up_disk(cluster, "n1")
     wait_until(lambda: queues.column("n2", "classic", "messages") == 0, "the empty classic queue")
     queues.await_replicas("n2")
     wait_until(lambda: cluster.ctl("n2", "check_if_node_is_quorum_critical", check=False).returncode == 0,

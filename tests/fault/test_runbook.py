@@ -15,6 +15,7 @@ from every_type import NODES, REPLICATED, TYPES, Queues, start
 from injection import injected, thread_named
 from probe import BLOCKED, CONFIRMED, REFUSED, SILENT
 from raw_client import login
+from reshaping import give_up_disk
 from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster
@@ -94,7 +95,7 @@ def test_a_replaced_host_can_carry_the_queues_once_the_check_succeeds(cluster):
     queues = Queues(cluster)
     cluster.do("wipe", "n1")
     queues.publish("n2", REPLICATED)
-    start(cluster, "n1")
+    give_up_disk(cluster, "n1")
     wait_until(lambda: succeeds(cluster, "n1", INITIAL_SYNC), "the initial sync")
     cluster.do("kill", "n2")
     queues.sent["classic"].clear()

@@ -95,8 +95,8 @@ def test_a_node_that_is_behind_names_a_new_queue_of_the_node_that_it_forgets(own
         own_cluster.declare("n3", "only-there", {"x-queue-type": "classic"})
     own_cluster.do("kill", "n3")
     wait_until(lambda: "n3@localhost" not in own_cluster.json("n2", "cluster_status")["running_nodes"])
-    forgotten = own_cluster.ctl("n2", "forget_cluster_node", "n3@localhost")
-    assert "only-there" in forgotten.stdout + forgotten.stderr
+    forgotten = own_cluster.ctl("n2", "forget_cluster_node", "n3@localhost", check=False)
+    assert forgotten.returncode == 69 and "only-there" in forgotten.stderr
 
 
 def test_a_node_that_is_behind_finds_the_new_queue_that_a_verb_names(own_cluster, behind):

@@ -10,7 +10,7 @@ from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster
 
-CONF = SMALL_WAL + "disk_free_limit.absolute = 2MB\n"
+CONF = SMALL_WAL + "disk_free_limit.absolute = 2MB\nwarren.give_up_lost_disk = any\n"
 VOLUME_MIB = 128
 KINDS = ("stop", "kill", "pause", "stall", "fill", "fill and restart", "wipe")
 INITIAL_SYNC = "check_if_new_quorum_queue_replicas_have_finished_initial_sync"

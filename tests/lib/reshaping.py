@@ -1,5 +1,7 @@
 """What the tests of repair, zones and recovery share."""
 
+import re
+
 import pika
 from waiting import wait_until
 
@@ -73,6 +75,18 @@ def forget(cluster, via, node, *options):
         return None if "is running" in result.stderr else result
 
     return wait_until(attempt, f"{node} to count as down")
+
+
+def give_up_disk(cluster, node):
+    """Starts a wiped node that had the only copy of a queue, and follows what it says."""
+    cluster.do("start", node)
+    setting = wait_until(lambda: re.search(r"warren\.give_up_lost_disk = \w+", cluster.waiting_for(node)),
+                         f"{node} to name its disk")
+    cluster.do("stop", node)
+    with open(f"{cluster.root}/{node}.conf", "a") as conf:
+        print(setting[0], file=conf)
+    cluster.do("start", node)
+    cluster.do("await", node)
 
 
 def replace(cluster, *nodes):

@@ -400,7 +400,8 @@ class NodeTour(Tour):
         self.start("n3")
         self.await_queues("a rejoin", lambda leader, members, online: lost in online)
         self.kill("n3")
-        wait_until(lambda: self.cluster.ctl("n1", "forget_cluster_node", lost, check=False).returncode == 0,
+        forget = ("forget_cluster_node", lost, "--force")  # It has the classic queues.
+        wait_until(lambda: self.cluster.ctl("n1", *forget, check=False).returncode == 0,
                    "n3 to be forgotten", TIMEOUT_S, 0.5)
         self.await_queues("a removal", lambda leader, members, online: leader and lost not in members)
         self.cluster.do("wipe", "n3")

@@ -17,7 +17,7 @@ from holders import Amqp09, filled_queue
 from http_api import Api
 from large_topology import open_consumers
 from probe import CONFIRMED, publish_to_each
-from reshaping import replace
+from reshaping import give_up_disk
 from turns import no_stall
 from waiting import LIMIT_S, wait_until
 from warren import PREVIOUS_RELEASE, Cluster, build, release_build
@@ -185,7 +185,8 @@ def test_a_moved_classic_queue_starts_again_if_its_new_node_loses_its_disk():
         os.kill(pid, signal.SIGKILL)
         for move in moves:
             move.cancel()
-        replace(cluster, "n3")
+        cluster.do("wipe", "n3")
+        give_up_disk(cluster, "n3")
 
         def all_take_messages():
             found = {finding["check"]: finding for finding in findings(cluster)}

@@ -9,7 +9,7 @@ import pytest
 from amqp10_client import Client as Amqp10, Management
 from chaos import Ledger
 from pika.exceptions import ChannelClosedByBroker, NackError
-from reshaping import forget
+from reshaping import forget, give_up_disk
 from waiting import wait_until
 from warren import Cluster, compile_injector
 
@@ -211,7 +211,7 @@ def test_a_wiped_node_gets_its_queues_back_empty_and_a_forgotten_one_takes_them_
             channel.queue_bind("lives-on-n3", "amq.direct", "key")
             channel.basic_publish("amq.direct", "key", b"lost with the disk", PERSISTENT)
         cluster.do("wipe", "n3")
-        start(cluster, "n3")
+        give_up_disk(cluster, "n3")
         wait_until(lambda: is_usable(cluster, "n1", "lives-on-n3"))
         with cluster.connect("n1") as connection:
             channel = confirming(connection)
@@ -222,7 +222,7 @@ def test_a_wiped_node_gets_its_queues_back_empty_and_a_forgotten_one_takes_them_
         cluster.do("stop", "n3")
         cluster.ctl("n1", "delete_queue", "deleted-by-an-operator")
         assert queue_names(cluster, "n1") == {"lives-on-n3"}
-        assert forget(cluster, "n1", "n3").returncode == 0
+        assert forget(cluster, "n1", "n3", "--force").returncode == 0
         wait_until(lambda: not queue_names(cluster, "n2"))
 
 

@@ -16,7 +16,8 @@ JOBS = 20
 @pytest.mark.parametrize("others", [0, 8])
 def test_a_worker_passes_a_stopped_subscriber_and_waits_for_its_only_queue(others):
     # test_stopped_queues.c tests the bound of the wait, on the simulated clock.
-    with Cluster(3, conf="queue_leader_locator = client-local\nwarren.stopped_queue_wait = infinity") as cluster:
+    conf = "queue_leader_locator = client-local\nwarren.stopped_queue_wait = infinity"
+    with Cluster(3, conf=conf) as cluster:
         for node, queue in (("n1", "jobs"), ("n2", "running"), ("n3", "stopped")):
             cluster.declare(node, queue, {"x-queue-type": "classic"})
         connection, notices = cluster.connect("n1"), []

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from every_type import start
-from reshaping import forget, replace
+from reshaping import forget, give_up_disk, replace
 from standby_sites import KINDS, StandbySite, bodies, damage_log, nodes_of, own_pair
 from stream_files import content_of, file_with, files, reboot
 from waiting import wait_until
@@ -171,7 +171,7 @@ def test_a_classic_queue_that_goes_with_its_node(fate):
         first.do("wipe", "n3")
         assert pair.standby.await_state("stalled", "no leader")["queue"] == "lone"
         if fate == "wiped":
-            start(first, "n3")
+            give_up_disk(first, "n3")
         else:
             forget(first, "n1", "n3", "--force")
         assert pair.standby.await_state("stalled", "lost data")["queue"] == "lone"
@@ -211,7 +211,7 @@ def test_a_standby_fills_the_copies_that_it_has_lost_itself():
         pair.line.cut()
         home = second.json("n1", "list_queues", "-p", pair.standby.vhost, "node")[0]["node"].split("@")[0]
         second.do("wipe", home)
-        start(second, home)
+        give_up_disk(second, home)
         pair.standby.await_status(lambda row: row["incomplete"], "an incomplete standby")
         assert "--accept-incomplete" in pair.standby.refusal("promote_standby", "--force")
         pair.line.heal()

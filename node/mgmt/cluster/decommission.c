@@ -394,7 +394,7 @@ static bool may_begin(struct decommission *d, const struct broker_node *node)
         mgmt_fail(
             d->request, RC_CONFLICT, EXIT_UNAVAILABLE,
             "node %s is not running. Start it. If it is gone for good, this removes it with its classic "
-            "queues: warrenctl forget_cluster_node %s",
+            "queues: warrenctl forget_cluster_node --force %s",
             name_of(d), name_of(d));
         return false;
     }

@@ -1,20 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-// forget_cluster_node. The cluster code removes the node (node/cluster/rejoin.c). This file tells the
-// operator which queues were deleted with it, and which are left without a majority.
+// forget_cluster_node. The cluster code removes the node (node/cluster/rejoin.c). This file refuses to
+// give up the only copy of a durable queue unasked. It tells the operator which queues were deleted with the
+// node, and which are left without a majority.
 #include "node/base/mem.h"
+#include "node/broker/placement/only_copy.h"
 #include "node/mgmt/queues/replica_plan.h"
 #include <stdlib.h>
 
 struct forgetting {
     struct mgmt_request *request;
     uint32_t node_id;
-    struct queue_names deleted, stranded, lost;
+    struct queue_names only_copies, deleted, stranded, lost;
     json_t *deleted_objects;
     struct buf message;
 };
 
 static void forgetting_free(struct forgetting *f)
 {
+    buf_deinit(&f->only_copies.lines);
     buf_deinit(&f->deleted.lines);
     buf_deinit(&f->message);
     json_decref(f->deleted_objects);
@@ -24,6 +27,9 @@ static void forgetting_free(struct forgetting *f)
 static void note_deleted(void *ctx, struct span vhost, const struct broker_queue *q)
 {
     struct forgetting *f = ctx;
+    if (broker_queue_is_only_on(f->request->mgmt->broker, q, f->node_id)) {
+        queue_names_add(&f->only_copies, vhost, q);
+    }
     if (!queue_is_replicated(q->target) && broker_queue_is_on(q, f->node_id)) {
         queue_names_add(&f->deleted, vhost, q);
         json_array_append_new(f->deleted_objects,
@@ -87,11 +93,41 @@ static void on_forgotten(void *arg, enum rc rc, const char *text)
     forgetting_free(f);
 }
 
+static void refuse_loss(struct forgetting *f)
+{
+    const char *node = request_arg(f->request, 0);
+    struct buf text = {0};
+    if (node_is_up(f->request->mgmt, f->node_id)) {
+        buf_printf(
+            &text,
+            "node %s is running: it must be stopped before it is removed from the cluster. To keep the "
+            "queues that only it has, run `warrenctl decommission %s` instead",
+            node, node);
+    } else {
+        buf_printf(
+            &text,
+            "node %s has the only copy of these durable queues, so nothing was changed. Start it and "
+            "run `warrenctl decommission %s`, which moves them. If it is gone for good, delete them, or "
+            "give up their messages with --force:",
+            node, node);
+        queue_names_put(&f->only_copies, &text);
+    }
+    mgmt_fail_with_text(f->request, EXIT_UNAVAILABLE, &text);
+    forgetting_free(f);
+}
+
 static void forget(void *ctx)
 {
     struct forgetting *f = ctx;
     const struct mgmt_config *c = &f->request->mgmt->config;
-    c->forget(c->ctx, request_arg(f->request, 0), request_flag(f->request, "force"), on_forgotten, f);
+    const bool is_forced = request_flag(f->request, "force");
+    // The node itself asks in this way, and its operator has told it to delete its data.
+    const bool is_reset = json_is_true(json_object_get(f->request->request, "is_reset"));
+    if (f->only_copies.count > 0 && !is_forced && !is_reset) {
+        refuse_loss(f);
+    } else {
+        c->forget(c->ctx, request_arg(f->request, 0), is_forced, on_forgotten, f);
+    }
 }
 
 static void verb_forget_cluster_node(struct mgmt_request *r)
@@ -109,9 +145,11 @@ static const struct mgmt_op ops[] = {
      .run = verb_forget_cluster_node,
      .usage = "NODE [--force]",
      .help =
-         "Removes a node that is down from the cluster and from all its queues. Queues that lived only on it "
-         "are deleted, and the command names them. It refuses if a replicated queue would lose its majority, "
-         "unless --force is given; such a queue then needs recover_queue.",
+         "Removes a node that is down from the cluster and from all its queues. Without --force, it refuses "
+         "if "
+         "the node has the only copy of a durable queue, or if a replicated queue would lose its majority. "
+         "With it, the classic queues that lived only there are deleted, and a queue without a majority "
+         "needs recover_queue. The command names all such queues.",
      .flags = MGMT_CHANGES,
      .timeout_s = 600},
 };

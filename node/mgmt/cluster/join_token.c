@@ -4,18 +4,26 @@
 // The answer holds the cluster secret. So only an operator gets it, who has the command socket or knows the
 // secret anyway, and never a user of the HTTP API.
 #include "node/config/join_token.h"
+#include "consensus/peer/join.h"
 #include "node/base/log.h"
+#include "node/base/mem.h"
 #include "node/broker/nodes.h"
+#include "node/broker/placement/only_copy.h"
 #include "node/broker/policies/parameters.h"
 #include "node/config/cluster_tls.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/queues/replica_plan.h"
+#include <stdio.h>
+#include <stdlib.h>
 #include <strings.h>
 
 struct invitation {
+    struct mgmt_request *request;
     struct join_token token;
     struct join_token_node host;
-    bool has_name, has_port;           // The argument has said so.
-    const struct broker_node *member;  // The one that the argument means, or NULL.
+    bool has_name, has_port;         // The argument has said so.
+    uint32_t member_id;              // Of the member that the argument means, or 0.
+    uint64_t member_disk;            // As join_disk_id names it.
+    struct queue_names only_copies;  // The queues that go with that disk.
     uint32_t matches;
     struct buf why;  // Empty unless it is refused.
 };
@@ -37,7 +45,9 @@ static void add_member(void *ctx, const struct broker_node *member)
     struct invitation *v = ctx;
     struct span address = member->address;
     if (is_meant(v, member->name)) {
-        v->member = member;
+        v->member_id = member->node_id;
+        v->member_disk = join_disk_id(member->store_id);
+        snprintf(v->token.replaced_node, sizeof(v->token.replaced_node), "%.*s", SPAN_TEXT(member->name));
         v->matches++;
         address = v->has_port ? span_str(v->host.address) : address;
     }
@@ -52,17 +62,18 @@ static bool list_nodes(struct mgmt *c, struct invitation *v)
     if (v->matches > 1) {
         v->why.len = 0;
         buf_printf(&v->why, "that host has several members. Name the node as NAME@HOST:PORT");
-    } else if (v->member && node_is_up(c, v->member->node_id)) {
+    } else if (v->member_id != 0 && node_is_up(c, v->member_id)) {
         v->why.len = 0;
         buf_printf(&v->why,
-                   "%.*s is a member and is running. To replace it, stop it first. For a second node on its "
+                   "%s is a member and is running. To replace it, stop it first. For a second node on its "
                    "host, write NAME@HOST:PORT",
-                   SPAN_TEXT(v->member->name));
+                   v->token.replaced_node);
     }
     if (v->why.len > 0) {
         return false;
     }
-    return v->member || join_token_add(&v->token, span_str(v->host.name), span_str(v->host.address), &v->why);
+    return v->member_id != 0 ||
+           join_token_add(&v->token, span_str(v->host.name), span_str(v->host.address), &v->why);
 }
 
 static json_t *instructions(const struct invitation *v, const struct node_config *settings)
@@ -70,9 +81,8 @@ static json_t *instructions(const struct invitation *v, const struct node_config
     struct buf text = {0};
     buf_printf(&text, "Run `warren join%s` on that host, and paste this token. Keep it secret. ",
                settings->amqp.tls.count > 0 ? " --cert FILE --key FILE" : "");
-    if (v->member) {
-        buf_printf(&text, "An empty node there replaces %.*s, whose classic queues start empty.",
-                   SPAN_TEXT(v->member->name));
+    if (v->member_id != 0) {
+        buf_printf(&text, "An empty node there replaces %s.", v->token.replaced_node);
     } else {
         buf_printf(&text, "It joins as the new member %s.", v->host.name);
     }
@@ -90,6 +100,38 @@ static bool is_encrypted_by_secret(const struct node_config *settings)
     return settings->cluster_tls_mode != CLUSTER_TLS_OFF && cluster_tls_uses_secret(settings);
 }
 
+static void note_only_copy(void *ctx, struct span vhost, const struct broker_queue *q)
+{
+    struct invitation *v = ctx;
+    if (broker_queue_is_only_on(v->request->mgmt->broker, q, v->member_id)) {
+        queue_names_add(&v->only_copies, vhost, q);
+    }
+}
+
+// A token gives up a disk only together with a warning, which no option of warrenctl hides.
+static void answer(void *ctx)
+{
+    struct invitation *v = ctx;
+    struct buf token = {0}, warning = {0};
+    if (v->only_copies.count > 0) {
+        v->token.given_up_disk = v->member_disk;
+        buf_printf(
+            &warning,
+            "the disk of %s has the only copy of these queues. An empty node that joins with this token "
+            "gives up their messages:",
+            v->token.replaced_node);
+        queue_names_put(&v->only_copies, &warning);
+    }
+    join_token_encode(&v->token, &token);
+    mgmt_answer(v->request, json_pack("{s:i, s:{s:s, s:o}, s:o, s:o*}", "exit", EXIT_OK, "object", "result",
+                                      "ok", "value", json_span(buf_span(&token)), "note",
+                                      instructions(v, v->request->mgmt->config.settings), "warning",
+                                      warning.len > 0 ? json_span(buf_span(&warning)) : NULL));
+    buf_deinit(&token);
+    buf_deinit(&warning);
+    free(v);
+}
+
 static void verb_join_token(struct mgmt_request *r)
 {
     const struct node_config *settings = r->mgmt->config.settings;
@@ -104,30 +146,30 @@ static void verb_join_token(struct mgmt_request *r)
         return;
     }
     const char *host = request_arg(r, 0);
-    struct invitation v = {.has_name = strchr(host, '@') != NULL, .has_port = strchr(host, ':') != NULL};
+    struct invitation *v = mem_alloc(sizeof(*v));
+    *v = (struct invitation){
+        .request = r, .has_name = strchr(host, '@') != NULL, .has_port = strchr(host, ':') != NULL};
     const struct span name = node_config_is_set(settings, "cluster_name")
                                  ? span_str(settings->cluster_name)
                                  : broker_cluster_name(r->mgmt->broker);
-    if (!join_token_node_parse(host, &v.host, &v.why) || !list_nodes(r->mgmt, &v) ||
-        !join_token_set_cluster(&v.token, name, span_str(settings->cluster_secret), &v.why)) {
-        mgmt_error(r, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&v.why)));
-        buf_deinit(&v.why);
+    if (!join_token_node_parse(host, &v->host, &v->why) || !list_nodes(r->mgmt, v) ||
+        !join_token_set_cluster(&v->token, name, span_str(settings->cluster_secret), &v->why)) {
+        mgmt_error(r, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&v->why)));
+        buf_deinit(&v->why);
+        free(v);
         return;
     }
-    log_notice("an operator has asked for a join token for %s", v.host.address);
-    struct buf token = {0};
-    join_token_encode(&v.token, &token);
-    mgmt_answer(r, json_pack("{s:i, s:{s:s, s:o}, s:o}", "exit", EXIT_OK, "object", "result", "ok", "value",
-                             json_span(buf_span(&token)), "note", instructions(&v, settings)));
-    buf_deinit(&token);
+    log_notice("an operator has asked for a join token for %s", v->host.address);
+    request_each_queue(r, note_only_copy, answer, v);
 }
 
 static const struct mgmt_op ops[] = {
     {.name = "join_token",
      .run = verb_join_token,
      .usage = "HOST",
-     .help = "Prints the token with which `warren join` adds a host to the cluster. If HOST is a member that "
-             "is down, an empty node there replaces it. HOST can be written NAME@HOST:PORT. The token holds "
-             "the cluster secret."},
+     .help =
+         "Prints the token with which `warren join` adds a host to the cluster. If HOST is a member that "
+         "is down, an empty node there replaces it, and gives up the queues that only that member has. "
+         "The command names them. HOST can be written NAME@HOST:PORT. The token holds the cluster secret."},
 };
 MGMT_SUBJECT(mgmt_join_token_ops, "Nodes", ops);

@@ -354,6 +354,10 @@ static struct finding waiting_finding(struct doctor *d, const struct peer_info *
         f.when = "if no other node can return, give up what is damaged here and what only the others have: "
                  "stop this one and run";
         f.last_resort = json_string("warrenctl force_boot");
+    } else if (c->cluster->waiting_cause == WAITS_FOR_OWN_DISK) {
+        f.check = CHECK_NODE_REPLACING;
+        f.advice = "mount the volume with its data and restart it. If that is lost for good, see \"Replace a "
+                   "dead host\" in the runbook";
     } else if (c->cluster->membership != MEMBERSHIP_MEMBER && has_unresolved_peer(d)) {
         f.check = CHECK_CANNOT_JOIN;
         f.advice = "add those host names to DNS or /etc/hosts, or set warren.peer_address and restart this "
@@ -431,8 +435,8 @@ static void report_absent(struct doctor *d, const char *node)
         return;
     }
     if (cluster_has_majority(&d->view) && !doctor_may_be_running(d, node)) {
-        f.otherwise = "if it is gone for good, start an empty node under the same name; its classic queues "
-                      "lose their messages";
+        f.otherwise = "if it is gone for good, start an empty node under the same name, which first names "
+                      "the queues that would lose their messages";
         f.when = "only to go on without it, which deletes its classic queues and their bindings";
         f.last_resort = json_sprintf("warrenctl forget_cluster_node --force %s", node);
     }

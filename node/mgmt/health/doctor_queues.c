@@ -5,6 +5,7 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/broker/nodes.h"
+#include "node/broker/placement/only_copy.h"
 #include "node/broker/placement/replicas.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/policies/mirrors.h"
@@ -70,10 +71,13 @@ static const struct rule {
               "helps, delete the queue, which gives up its messages for good, and then declare it again or "
               "restore it from a backup",
               .verb = "delete_queue"},
-    [BLOCKS_REPLACEMENT] = {SEVERITY_CRITICAL, CHECK_QUEUE_BLOCKS_REPLACEMENT,
-                            "Unavailable, because the only replica is on a node that waits to be replaced",
-                            "that node may still have the messages, so stop it and copy its data directory; "
-                            "then see \"A disk failed, or a file is damaged\" in the runbook"},
+    [BLOCKS_REPLACEMENT] =
+        {SEVERITY_CRITICAL, CHECK_QUEUE_BLOCKS_REPLACEMENT,
+         "Unavailable, because the only replica is on a node that waits to be replaced",
+         "if that node has started without its volume, mount it and restart the node. A "
+         "damaged node may still have the messages, so stop it and copy its data directory. "
+         "Then see \"Replace a dead host\" or \"A disk failed, or a file is damaged\" in the "
+         "runbook"},
     [DOWN] = {SEVERITY_CRITICAL, CHECK_QUEUE_DOWN,
               "Unavailable, because too few of the replicas' nodes are up", "bring the members' nodes back",
               .inspect = "warrenctl list_queues --global --offline vhost name members online"},
@@ -223,6 +227,19 @@ static bool has_running_absentee(struct doctor *d, const struct broker_queue *q)
     return false;
 }
 
+static bool is_only_on_blank_node(struct doctor *d, const struct broker_queue *q)
+{
+    struct mgmt *c = d->request->mgmt;
+    for (uint32_t i = 0; i < q->target->members_count; i++) {
+        const uint32_t node_id = q->target->members[i].node_id;
+        if (broker_queue_is_only_on(c->broker, q, node_id) &&
+            doctor_opinion_of(d, node_name_of(c, node_id)).is_blank) {
+            return true;
+        }
+    }
+    return false;
+}
+
 // The reason why the queue cannot take a publish, or PROBLEMS if it can.
 static enum problem why_unavailable(struct doctor *d, const struct broker_queue *q, const struct members *m,
                                     const struct broker_replicas *replicas, bool has_leader)
@@ -234,9 +251,7 @@ static enum problem why_unavailable(struct doctor *d, const struct broker_queue 
         return replicas->has_survivor ? NEEDS_RECOVERY : LOST;
     }
     if (m->up <= m->voters / 2) {
-        const bool is_alone = q->target->members_count == 1;
-        const char *home = node_name_of(d->request->mgmt, q->target->members[0].node_id);
-        return is_alone && doctor_opinion_of(d, home).is_blank ? BLOCKS_REPLACEMENT : DOWN;
+        return is_only_on_blank_node(d, q) ? BLOCKS_REPLACEMENT : DOWN;
     }
     if (m->writing <= m->voters / 2) {
         return STALLED;

@@ -324,9 +324,10 @@ static json_t *force_boot(struct target *t)
     if (!t->command->is_rabbitmq_name) {
         return request_forced_boot(t);
     }
-    return ok_answer(t, json_string("Nothing was changed. Warren's nodes can start in any order, and serve once "
-                                    "a majority of them is up. If that majority is lost for good, run "
-                                    "`warrenctl force_boot`."));
+    return ok_answer(t,
+                     json_string("Nothing was changed. Warren's nodes can start in any order, and serve once "
+                                 "a majority of them is up. If that majority is lost for good, run "
+                                 "`warrenctl force_boot`."));
 }
 
 // ---- Diagnostics ----

@@ -3,6 +3,7 @@
 // Handshake (decision 17), hello, proof, beat and join coding.
 #include "consensus/peer/handshake.h"
 #include "consensus/peer/join.h"
+#include "proto/cluster_peer.pb-c.h"
 #include <check.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -507,6 +508,20 @@ START_TEST(a_node_id_without_membership_or_the_reverse_is_malformed)
 }
 END_TEST
 
+// 0.8.0 reads only has_data, and then refuses to give up the only copy of a queue.
+START_TEST(an_empty_node_claims_data_unless_it_gives_up_a_disk)
+{
+    static const uint64_t DISKS[] = {0, 0x1122334455667788, JOIN_ANY_DISK};
+    struct join_request q = {.name = "n4@h", .has_data = _i % 2, .given_up_disk = DISKS[_i / 2]}, out;
+    join_request_encode(&wire, &q);
+    ck_assert_int_eq(join_request_decode(buf_span(&wire), &out), RC_OK);
+    ck_assert(out.has_data == q.has_data && out.given_up_disk == q.given_up_disk);
+    Warren__Peer__Join *m = warren__peer__join__unpack(NULL, wire.len, wire.ptr);
+    ck_assert_int_eq(m->has_data, q.has_data || q.given_up_disk == 0);
+    warren__peer__join__free_unpacked(m, NULL);
+}
+END_TEST
+
 START_TEST(join_request_and_reply_come_back_as_sent)
 {
     struct join_request q = {.token = 77, .store_id = {1, 2, 3}, .name = "n4@h", .address = "h:25672"};
@@ -592,6 +607,7 @@ int main(void)
     tcase_add_test(c, hellos_proofs_and_beats_survive_every_prefix_and_bit_flip);
     tcase_add_test(c, names_with_control_characters_or_beyond_255_bytes_are_malformed);
     tcase_add_test(c, a_node_id_without_membership_or_the_reverse_is_malformed);
+    tcase_add_loop_test(c, an_empty_node_claims_data_unless_it_gives_up_a_disk, 0, 6);
     tcase_add_test(c, join_request_and_reply_come_back_as_sent);
     tcase_add_test(c, a_refused_join_needs_no_ids);
     suite_add_tcase(s, c);

@@ -391,7 +391,8 @@ START_TEST(a_close_during_the_wait_is_no_failure_of_the_jobs)
     pipeline_end(&pipeline);
     wait_ms(15000);
     ck_assert_int_eq(figure(WORKER_NODE, "failed", "messages"), 0);
-    ck_assert_int_ge(figure(WORKER_NODE, "jobs", "messages_ready") + figure(WORKER_NODE, "results", "messages"),
+    ck_assert_int_ge(figure(WORKER_NODE, "jobs", "messages_ready") +
+                         figure(WORKER_NODE, "results", "messages"),
                      pipeline.jobs);
     fixture_end();
 }

@@ -87,6 +87,28 @@ START_TEST(what_pasting_adds_is_ignored)
 }
 END_TEST
 
+START_TEST(a_token_gives_up_only_the_disk_of_one_of_its_nodes)
+{
+    ck_assert_int_eq(join_token_decode(buf_span(&text), &decoded, &why), RC_OK);
+    ck_assert(decoded.given_up_disk == 0 && decoded.replaced_node[0] == '\0');
+    token.given_up_disk = 0x0123456789abcdef;
+    strcpy(token.replaced_node, token.nodes[1].name);
+    text.len = 0;
+    join_token_encode(&token, &text);
+    ck_assert(span_starts_with(buf_span(&text), JOIN_TOKEN_DISK_PREFIX));
+    ck_assert_int_eq(join_token_decode(buf_span(&text), &decoded, &why), RC_OK);
+    ck_assert_uint_eq(decoded.given_up_disk, token.given_up_disk);
+    ck_assert_str_eq(decoded.replaced_node, token.nodes[1].name);
+    for (size_t len = 0; len < text.len; len++) {
+        ck_assert_int_ne(join_token_decode(span_of(text.ptr, len), &decoded, &why), RC_OK);
+    }
+    strcpy(token.replaced_node, "warren@elsewhere");
+    text.len = 0;
+    join_token_encode(&token, &text);
+    ck_assert_int_eq(join_token_decode(buf_span(&text), &decoded, &why), RC_MALFORMED);
+}
+END_TEST
+
 START_TEST(a_token_cannot_bring_further_settings)
 {
     char *const texts[] = {token.secret, token.cluster_name, token.nodes[0].name, token.nodes[0].address};
@@ -138,6 +160,7 @@ int main(void)
     tcase_set_timeout(tests, 60);
     tcase_add_checked_fixture(tests, make_token, free_texts);
     tcase_add_test(tests, a_token_gives_back_its_cluster_with_sorted_nodes);
+    tcase_add_test(tests, a_token_gives_up_only_the_disk_of_one_of_its_nodes);
     tcase_add_test(tests, every_prefix_is_incomplete);
     tcase_add_test(tests, every_wrong_or_added_character_is_noticed);
     tcase_add_test(tests, what_pasting_adds_is_ignored);

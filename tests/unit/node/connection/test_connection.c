@@ -601,8 +601,9 @@ START_TEST(silence_closes_in_order_unless_output_waits)
 END_TEST
 
 // A peer that is stuck in a write may not read either.
-static const enum connection_pause NODES_PAUSES[] = {PAUSE_PARTIAL, PAUSE_HELD,  PAUSE_ALARM, PAUSE_LOGIN,
-                                                     PAUSE_FLOW,    PAUSE_QUOTA, PAUSE_RATE,  PAUSE_STOPPED_QUEUE};
+static const enum connection_pause NODES_PAUSES[] = {PAUSE_PARTIAL, PAUSE_HELD,         PAUSE_ALARM,
+                                                     PAUSE_LOGIN,   PAUSE_FLOW,         PAUSE_QUOTA,
+                                                     PAUSE_RATE,    PAUSE_STOPPED_QUEUE};
 
 START_TEST(a_peer_that_is_not_read_is_never_taken_for_dead)
 {
