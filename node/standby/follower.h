@@ -69,9 +69,9 @@ struct follower {
     struct list saves;  // The first one is being written.
 
     // prepare.c
-    uint64_t cluster;          // As the primary has named itself.
-    struct buf names;          // What is being deleted or forgotten, as by buf_str8.
-    struct reader rest;        // Of those.
+    uint64_t cluster;    // As the primary has named itself.
+    struct buf names;    // What is being deleted or forgotten, as by buf_str8.
+    struct reader rest;  // Of those.
     uint32_t deleting;
     struct map lost;  // A set of names: the primary has lost their data, and there is a copy here.
 

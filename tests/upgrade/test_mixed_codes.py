@@ -29,7 +29,8 @@ def test_a_removal_that_the_leader_has_not_tried_is_shown_as_refused(mixed):
     mixed.declare("n1", "orders", {"x-queue-type": "quorum"})
     mixed.lead("orders", "n1")
     mixed.do("stop", "n2")
-    wait_until(lambda: "n2@localhost" not in mixed.json("n1", "cluster_status")["running_nodes"], "n2 to be down")
+    wait_until(lambda: "n2@localhost" not in mixed.json("n1", "cluster_status")["running_nodes"],
+               "n2 to be down")
     done = mixed.ctl("n3", "delete_member", "orders", "n3@localhost", check=False)
     assert done.returncode == 75 and "would be no majority. Nothing was changed." in done.stderr
 
@@ -43,6 +44,7 @@ def test_a_forgotten_node_learns_why_it_is_refused(mixed):
 
 
 def test_the_previous_release_has_the_texts_that_stand_for_codes():
-    starts = re.findall(r'\{"\w+", "([^"]+)", ERROR_CODE_', Path(top, "node/mgmt/previous_texts.c").read_text())
+    source = Path(top, "node/mgmt/previous_texts.c").read_text()
+    starts = re.findall(r'\{"\w+", "([^"]+)", ERROR_CODE_', source)
     program = Path(release_build(PREVIOUS_RELEASE), "warren").read_bytes()
     assert starts and [text for text in starts if text.encode() not in program] == []

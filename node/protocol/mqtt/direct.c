@@ -167,7 +167,7 @@ bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct q
 struct address {
     struct span vhost;
     struct span queues;  // As in struct mqtt_direct.
-    uint32_t node;  // It is not encoded with the message.
+    uint32_t node;       // It is not encoded with the message.
 };
 
 static int compare_groups(const void *a, const void *b)
