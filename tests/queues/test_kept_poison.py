@@ -75,9 +75,9 @@ def test_two_replays_at_once_copy_each_once(cluster, channel):
     declare(channel, "work")
     poison(channel, "work", *bodies)
     await_counts(cluster, "work", kept_poison=20)
-    command = ["replay", "work", "--all"]
-    replays = [subprocess.Popen([f"{build}/warrenctl", "--socket", f"{cluster.root}/{node}/control.sock", *command])
-               for node in ("n1", "n2", "n3")]
+    sockets = [f"{cluster.root}/{node}/control.sock" for node in ("n1", "n2", "n3")]
+    replays = [subprocess.Popen([f"{build}/warrenctl", "--socket", socket, "replay", "work", "--all"])
+               for socket in sockets]
     assert 0 in [replay.wait() for replay in replays]
     await_counts(cluster, "work", kept=0)
     assert take_all(channel, "work") == bodies
@@ -159,7 +159,8 @@ def test_they_come_back_from_a_backup_as_kept_messages(cluster, channel, tmp_pat
     assert cluster.json("n3", "backup", tmp_path / "backup")["messages"] == 4
     channel.queue_delete("work")
     rows = json.loads(restore("--dry-run", "--formatter", "json").stdout)
-    assert {(row["kind"], row["messages"]) for row in rows if row["name"] == "work"} == {("queues", 1), ("kept", 3)}
+    planned = {row["kind"]: row["messages"] for row in rows if row["name"] == "work"}
+    assert planned == {"queues": 1, "kept": 3}
     assert restore().returncode == 0
     await_counts(cluster, "work", kept=3, kept_poison=3, ready=1)
     assert kept_bodies(cluster, "work") == BODIES
@@ -206,8 +207,9 @@ def test_what_the_previous_release_has_kept_lasts_once_the_level_rises(single, t
         poison(connection.channel(), "saved", b"new")
     await_counts(single, "saved", kept_poison=1)
     single.ctl("n1", "backup", tmp_path / "new")
-    old_backup = [f"{previous}/warrenctl", "--socket", f"{single.root}/n1/control.sock", "backup", tmp_path / "x"]
-    assert b"poison messages" in subprocess.run(old_backup, capture_output=True).stderr
+    old_ctl = [f"{previous}/warrenctl", "--socket", f"{single.root}/n1/control.sock"]
+    refused = subprocess.run([*old_ctl, "backup", tmp_path / "incomplete"], capture_output=True)
+    assert b"poison messages" in refused.stderr
 
     with Cluster(1, env={"WARREN_BUILD": previous}) as node:
         wait_until(lambda: node.json("n1", "cluster_status")["cluster_level"] == LEVEL - 1, "the old level")
@@ -223,6 +225,8 @@ def test_what_the_previous_release_has_kept_lasts_once_the_level_rises(single, t
         await_counts(node, "work", kept=3, kept_poison=0)
         node.ctl("n1", "backup", tmp_path / "held")
         subprocess.run([f"{previous}/warrenctl", "restore", "--check", tmp_path / "held"], check=True)
+        subprocess.run([f"{previous}/warrenctl", "--socket", f"{node.root}/n1/control.sock", "backup",
+                        tmp_path / "by the previous warrenctl"], check=True)
         refused = node.ctl("n1", "restore", tmp_path / "new", "saved", check=False)
         assert refused.returncode == 65 and "level 10" in refused.stderr
         assert [row["name"] for row in node.json("n1", "list_queues", "name")] == ["work"]
