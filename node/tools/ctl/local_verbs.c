@@ -212,6 +212,15 @@ static json_t *across_restart(struct target *t)
     return target_ask_patiently(t, t->command->request, command_timeout_ms(t->command));
 }
 
+// A dry run goes under a name of its own, so that the node does not log it as a change.
+static json_t *rebalance(struct target *t)
+{
+    if (command_has_flag(t->command, "dry-run")) {
+        json_object_set_new(t->command->request, "verb", json_string("plan_rebalance"));
+    }
+    return ask(t);
+}
+
 static json_t *recover_standby(struct target *t)
 {
     interrupt_exit_with(
@@ -435,6 +444,7 @@ json_t *local_verbs_run(struct target *t)
         {"shutdown", shut_down},
         {"wait", wait_for_process},
         {"join_cluster", join_cluster},
+        {"rebalance", rebalance},
         {"rolling_restart", rolling_restart_run},
         {"recover_standby", recover_standby},
         {"promote_standby", promote_standby},
