@@ -185,7 +185,8 @@ def test_a_run_that_is_killed_loses_nothing(migration, box, kind):
             running.kill()
     wait_until(lambda: migration.counts(migration.source, "q").consumer_count == 0)
 
-    row = migration.run()["messages", "q"]
+    # The kill may have left messages in both brokers.
+    row = migration.run(*([] if kind == "stream" else ["--accept-loss"]))["messages", "q"]
     assert 0 < row["messages"] < count
     if kind == "stream":
         assert row["detail"].startswith("resumed at offset")
@@ -273,7 +274,9 @@ def test_messages_that_a_consumer_holds_make_the_run_incomplete(migration):
         channel = connection.channel()
         channel.basic_qos(prefetch_count=2)
         next(channel.consume("q"))
-        row = migration.run(code=75)["messages", "q"]
+        stopped = migration.run(code=75)["messages", "q"]
+        assert stopped["messages"] == 0 and "Stop its clients" in stopped["detail"]
+        row = migration.run("--accept-loss", code=75)["messages", "q"]
     assert row["messages"] == 3 and "1 consumers" in row["detail"]
     wait_until(lambda: migration.ready(migration.source, "q") == 2)
     assert migration.run()["messages", "q"]["messages"] == 2
@@ -480,10 +483,11 @@ def test_a_copy_imports_no_shovel(migration):
     assert migration.call("--copy", "--definitions-only").returncode == 64
 
 
-def test_a_migration_after_a_copy_warns_of_the_copies(migration):
+def test_a_migration_after_a_copy_stops_at_the_copies(migration):
     migration.fill("q", "classic", 3)
     assert ("order", "q") not in migration.run("--copy")
-    for options in (["--dry-run"], []):
+    assert migration.call().returncode == 75 and migration.ready(migration.target, "q") == 3
+    for options in (["--dry-run"], ["--accept-loss"]):
         assert "twice" in migration.run(*options)["order", "q"]["detail"]
     assert migration.numbers(migration.target, "q", "classic", 6) == [0, 1, 2, 0, 1, 2]
 

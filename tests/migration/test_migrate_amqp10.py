@@ -633,10 +633,24 @@ def take_one(s, left):
 
 
 @only_from_version_4
-@pytest.mark.parametrize("kind, flags, code",
-                         [("classic", (), 75), ("quorum", (), 75), ("classic", ("--accept-loss",), 0)])
-def test_a_held_message_that_replaces_another_is_named(s, other, move, kind, flags, code):
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_client_that_holds_a_message_stops_the_move_at_the_first_match(s, other, warren, kind):
+    messages = [BARE[0], task(0), LEADING]
     s.fill(other, "q", kind, [])
+    publish(s, other, messages)
+    with s.channel(other) as channel:
+        channel.basic_get("q")
+        await_ready(s, 2)
+        row = s.run("--from", code=75)["messages", "q", "incomplete"]
+        assert row["messages"] == 0 and "cannot be told apart" in row["detail"]
+    await_ready(s, 3)
+    s.run("--from")
+    assert len(s.take(warren, "q")) == 3
+
+
+@only_from_version_4
+def test_with_the_flag_a_held_message_that_replaces_another_is_named(s, other, move):
+    s.fill(other, "q", "classic", [])
     publish(s, other, [BARE[0], LEADING, task(0)])
     with s.channel(other) as channel:
         tag = channel.basic_get("q")[0].delivery_tag
@@ -645,15 +659,44 @@ def test_a_held_message_that_replaces_another_is_named(s, other, move, kind, fla
             take_one(s, left=0)
             channel.basic_nack(tag)
             await_ready(s, 1)
-        assert move(swap, *flags) == (code, 1)
+        assert move(swap, "--accept-loss") == (0, 1)
 
 
 @only_from_version_4
 @pytest.mark.parametrize("kind, arguments", [("classic", {}), ("quorum", {}), ("classic", LONG_TTL)])
-def test_a_message_that_moves_up_into_the_place_of_another_is_named(s, other, move, kind, arguments):
+def test_a_message_that_moves_up_into_the_place_of_another_is_read_again(s, other, warren, move, kind,
+                                                                         arguments):
     s.fill(other, "q", kind, [], arguments)
-    publish(s, other, [LEADING, task(0), BARE[0]])
-    assert move(lambda: take_one(s, left=1)) == (75, 1)
+    publish(s, other, [LEADING, (pika.BasicProperties(), b"body"), BARE[0]])
+    assert move(lambda: take_one(s, left=1)) == (0, 0)
+    check(s, warren, [LEADING, BARE[0]])
+
+
+def replace_by_a_redelivered_one(s, other, taken):
+    """Takes so many messages, and leaves one of AMQP 1.0 that no reading has seen."""
+    for left in reversed(range(taken)):
+        take_one(s, left)
+    publish(s, other, BARE[:1])
+    with s.channel(other) as channel:
+        channel.basic_nack(channel.basic_get("q")[0].delivery_tag)
+        await_ready(s, 1)
+
+
+@only_from_version_4
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_publisher_does_not_hide_that_a_message_was_replaced(s, other, warren, move, kind):
+    s.fill(other, "q", kind, [])
+    publish(s, other, [LEADING, task(0)])
+    assert move(lambda: replace_by_a_redelivered_one(s, other, 1)) == (0, 0)
+    check(s, warren, [LEADING, BARE[0]])
+
+
+@only_from_version_4
+def test_a_ttl_does_not_hide_that_a_message_was_replaced(s, other, warren, move):
+    s.fill(other, "q", "classic", [], LONG_TTL)
+    publish(s, other, [LEADING, (pika.BasicProperties(), b"body"), (pika.BasicProperties(), b"other")])
+    assert move(lambda: replace_by_a_redelivered_one(s, other, 2)) == (0, 0)
+    check(s, warren, [LEADING, BARE[0]])
 
 
 @only_from_version_4
@@ -681,18 +724,20 @@ def test_a_new_message_in_the_place_of_another_moves_unconverted(s, other, warre
 
 
 @only_from_version_4
-def test_a_message_that_overtakes_another_by_being_returned_is_named(s, other, move):
+def test_a_message_that_overtakes_another_by_being_returned_is_not_taken_for_it(s, other, warren, move):
     s.fill(other, "q", "quorum", [])
     publish(s, other, [LEADING, task(0)])
-
-    def overtake():
-        publish(s, other, BARE[:1])
-        with s.channel(other) as channel:
+    with s.channel(other) as channel:
+        def overtake():
+            publish(s, other, BARE[:1])
             tags = [channel.basic_get("q")[0].delivery_tag for _ in range(2)]
             for ready, tag in enumerate(reversed(tags), 1):
                 channel.basic_nack(tag)
                 await_ready(s, ready)
-    assert move(overtake) == (75, 1)
+        # Warren puts both back in their places. The second then looks like the first, which seems unmoved.
+        assert move(overtake) == ((75, 1) if is_warren(other) else (0, 0))
+    s.run("--from", "--accept-loss")
+    check(s, warren, [LEADING, task(0), BARE[0]])
 
 
 @like_version_4_2
@@ -708,7 +753,7 @@ def test_a_returned_message_that_may_get_the_properties_of_another_is_named(s, o
         def give_back():
             channel.basic_nack(tag)
             await_ready(s, 1)
-        assert move(give_back) == (75, 1)
+        assert move(give_back, "--accept-loss") == (0, 1)
 
 
 @only_from_version_4

@@ -249,6 +249,7 @@ struct amqp09_wire *amqp09_wire_open(const struct address *a, const char *vhost)
     snprintf(port, sizeof(port), "%d", a->amqp_port);
     w->has_connected = load_socket_connect(&w->socket, a->amqp_host, port, a->is_amqps, a->ca_file);
     if (w->has_connected) {
+        read_ahead_start(&w->ahead, &w->socket);
         log_in(w, vhost);
     }
     return w;
@@ -262,6 +263,7 @@ void amqp09_wire_close(struct amqp09_wire *w, bool is_orderly)
         amqp09_wire_call(w, 0, &request, &(struct amqp_method){0});
     }
     wire_heartbeat_stop(&w->heartbeat);
+    read_ahead_stop(&w->ahead);
     load_socket_deinit(&w->socket);
     buf_deinit(&w->answer);
     buf_deinit(&w->inbox);

@@ -19,6 +19,7 @@ struct amqp09_wire {
     const struct address *address;
     struct load_socket socket;
     struct wire_heartbeat heartbeat;
+    struct read_ahead ahead;
     char failure[500];
     bool has_connected;  // Any failure has come after the socket was connected.
     uint32_t frame_max;

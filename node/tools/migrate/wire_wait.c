@@ -74,7 +74,12 @@ bool wire_wait_step(struct wire_wait *w, size_t partial)
         w->progress_at_ms = blocking_now_ms();
     }
     const uint64_t deadline_ms = w->progress_at_ms + blocking_patience_ms(w->limit_ms);
-    if (!blocking_wait(load_socket_poll(s), min_u64(deadline_ms, blocking_now_ms() + BLOCKING_STEP_MS))) {
+    read_ahead_set_awaited(s);
+    const bool is_ready =
+        s->ahead_bytes > 0 ||
+        blocking_wait(load_socket_poll(s), min_u64(deadline_ms, blocking_now_ms() + BLOCKING_STEP_MS));
+    read_ahead_set_awaited(NULL);
+    if (!is_ready) {
         return blocking_now_ms() < deadline_ms;
     }
     if (s->fd >= 0) {  // A heartbeat may have found it closed.

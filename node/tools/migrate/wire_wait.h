@@ -3,6 +3,7 @@
 #pragma once
 #include "node/base/blocking_wait.h"
 #include "node/tools/migrate/address.h"
+#include "node/tools/migrate/read_ahead.h"
 #include "node/tools/perf/load_socket.h"
 
 // Sends a connection's heartbeats, and any output that is left, while the program waits for anything.

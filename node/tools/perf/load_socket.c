@@ -128,12 +128,19 @@ static void pad_input(struct load_socket *s)
     s->in.len = s->in_at = -(uintptr_t)s->in.ptr % READ_ALIGNMENT;
 }
 
+ssize_t load_socket_receive(struct load_socket *s, uint8_t *to, size_t len)
+{
+    return s->tls ? load_tls_read(s, to, len) : read(s->fd, to, len);
+}
+
 static ssize_t read_more(struct load_socket *s)
 {
     buf_reserve(&s->in, READ_BYTES);
     uint8_t *to = s->in.ptr + s->in.len;
     const size_t space = s->in.cap - s->in.len;
-    const ssize_t got = s->tls ? load_tls_read(s, to, space) : read(s->fd, to, space);
+    const bool is_ahead = s->ahead_bytes > 0;
+    const ssize_t got = is_ahead ? s->take_ahead(s->ahead_ctx, to, space) : load_socket_receive(s, to, space);
+    s->ahead_bytes -= is_ahead && got > 0 ? (uint64_t)got : 0;
     s->in.len += got > 0 ? (size_t)got : 0;
     return got;
 }
@@ -152,7 +159,7 @@ void load_socket_read(struct load_socket *s)
         return;
     }
     // An error behind the input comes again with the next read.
-    while (load_tls_has_input(s) && read_more(s) > 0) {
+    while (s->ahead_bytes == 0 && load_tls_has_input(s) && read_more(s) > 0) {
     }
     s->read_ns = clock_mono_ns(env_system_clock());
     size_t at = s->in_at;

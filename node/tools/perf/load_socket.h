@@ -20,6 +20,11 @@ struct load_socket {
     size_t in_at;      // The bytes of `in` that are only padding.
     size_t out_at;     // The bytes of `out` that have been written.
     uint64_t read_ns;  // The monotonic time of the last read.
+    // So many bytes were put aside after load_socket_receive. Reads get them first, from `take_ahead`, which
+    // behaves like read. The socket does not announce them.
+    uint64_t ahead_bytes;
+    ssize_t (*take_ahead)(void *ctx, uint8_t *to, size_t len);
+    void *ahead_ctx;
 };
 
 // Connects, with TLS if `is_tls`, and returns when that is done or has failed. Without `ca_file` the broker's
@@ -32,6 +37,8 @@ bool load_socket_finish_connect(struct load_socket *s);
 
 // Reads once, and handles every whole frame.
 void load_socket_read(struct load_socket *s);
+// Reads from the connection as read does, and handles nothing.
+ssize_t load_socket_receive(struct load_socket *s, uint8_t *to, size_t len);
 // Writes as much of the output as the socket takes.
 void load_socket_write(struct load_socket *s);
 // Writes, waits for the socket and reads once. Fails the connection after `limit_s` seconds without an event.

@@ -259,6 +259,72 @@ bool origin_forms_agree(struct span delivered, const struct load_record *amqp09)
            id_agrees(&fields[AMQP10_CORRELATION_ID], p.correlation_id);
 }
 
+void origin_put_outline(struct buf *to, struct span delivered)
+{
+    struct amqp10_sections s;
+    if (amqp10_sections_read(delivered, &s) == RC_OK) {
+        buf_bytes(to, delivered.ptr, s.body.len > 0 ? (size_t)(s.body.ptr - delivered.ptr) : delivered.len);
+    }
+}
+
+// It does not depend on their order. Keys that begin with "x-" become annotations, and are left out.
+static uint64_t sum_of_header_keys(struct span headers)
+{
+    uint64_t sum = 0;
+    struct table_reader entries = table_reader_of(headers);
+    struct span key;
+    int64_t unused;
+    for (struct table_value v; table_next(&entries, &key, &v);) {
+        if (!span_starts_with(key, "x-") && (v.type == TABLE_STRING || table_value_integer(&v, &unused))) {
+            sum += crc32c(1, key.ptr, key.len);
+        }
+    }
+    return sum;
+}
+
+static uint64_t sum_of_property_keys(const struct amqp10_value *properties)
+{
+    uint64_t sum = 0;
+    struct amqp10_items items = amqp10_items_of(properties);
+    for (struct amqp10_value key, v; amqp10_next(&items, &key) && amqp10_next(&items, &v);) {
+        if (v.type == AMQP10_STRING || v.type == AMQP10_BINARY ||
+            (v.type >= AMQP10_UBYTE && v.type <= AMQP10_LONG)) {
+            sum += crc32c(1, key.bytes.ptr, key.bytes.len);
+        }
+    }
+    return sum;
+}
+
+bool origin_forms_match(struct span delivered, const struct load_record *amqp09)
+{
+    struct amqp10_sections s;
+    struct content_properties p;
+    if (amqp10_sections_read(delivered, &s) != RC_OK ||
+        content_properties_read(amqp09->properties, &p) != RC_OK) {
+        return true;
+    }
+    struct amqp10_value fields[AMQP10_PROPERTY_FIELDS];
+    amqp10_fields_read(&s.properties, fields, AMQP10_PROPERTY_FIELDS);
+    return origin_forms_agree(delivered, amqp09) &&
+           (is_set(&fields[AMQP10_MESSAGE_ID]) || p.message_id.len == 0) &&
+           (is_set(&fields[AMQP10_CORRELATION_ID]) || p.correlation_id.len == 0) &&
+           sum_of_header_keys(p.headers) == sum_of_property_keys(&s.application_properties);
+}
+
+bool origin_is_repeat(struct span delivered, const struct repeats *repeats)
+{
+    struct amqp10_sections s;
+    if (!repeats->is_active || amqp10_sections_read(delivered, &s) != RC_OK) {
+        return false;
+    }
+    struct buf data = {0};
+    amqp10_sections_join_data(&s, &data);
+    const bool is_repeat = (s.data_count > 0 && repeats_include(repeats, repeats_key(buf_span(&data)))) ||
+                           repeats_include(repeats, repeats_key(s.body));
+    buf_deinit(&data);
+    return is_repeat;
+}
+
 static bool is_of_delivery(struct span key)
 {
     return span_equal(key, span_str("x-exchange")) || span_equal(key, span_str("x-routing-key")) ||

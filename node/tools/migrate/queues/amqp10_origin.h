@@ -4,6 +4,7 @@
 // else was published in AMQP 1.0. Any other loses nothing as AMQP 0-9-1, whichever protocol it came from.
 #pragma once
 #include "node/mgmt/messages/load_record.h"
+#include "node/tools/migrate/queues/repeats.h"
 #include "proto/amqp10/sections.h"
 
 enum origin {
@@ -30,6 +31,13 @@ bool origin_has_decimal(struct span amqp09_properties);
 // Returns false if their routes, their ids, or a header with a text or an integer show that these are two
 // messages.
 bool origin_forms_agree(struct span delivered, const struct load_record *amqp09);
+// Appends the delivery without its body. The functions about forms accept that in its place.
+void origin_put_outline(struct buf *to, struct span delivered);
+// A stricter form of origin_forms_agree: each form must also have the other's ids and plain headers. A
+// broker's plugin can add a header to one form only, so false is a sign of two messages and no proof.
+bool origin_forms_match(struct span delivered, const struct load_record *amqp09);
+// Whether Warren may have the delivery's body already.
+bool origin_is_repeat(struct span delivered, const struct repeats *repeats);
 
 // Turns a delivery back into what was published. The record points into `delivered` and into `storage`,
 // which is overwritten. It has the route that the annotations named, and the header of an AMQP 1.0 message.

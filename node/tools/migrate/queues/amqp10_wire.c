@@ -282,6 +282,7 @@ struct amqp10_wire *amqp10_wire_open(const struct address *a, const char *vhost)
     char port[16];
     snprintf(port, sizeof(port), "%d", a->amqp_port);
     if (load_socket_connect(&w->socket, a->amqp_host, port, a->is_amqps, a->ca_file)) {
+        read_ahead_start(&w->ahead, &w->socket);
         authenticate(w);
         open_vhost(w);
         begin_session(w);
@@ -297,6 +298,7 @@ void amqp10_wire_close(struct amqp10_wire *w)
     struct amqp10_writer f = begin_frame(w, AMQP10_CLOSE);
     call(w, &f, AMQP10_CLOSE);
     wire_heartbeat_stop(&w->heartbeat);
+    read_ahead_stop(&w->ahead);
     load_socket_deinit(&w->socket);
     buf_deinit(&w->message);
     buf_deinit(&w->outcomes);

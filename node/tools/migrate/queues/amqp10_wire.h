@@ -15,6 +15,7 @@ struct amqp10_wire {
     char *vhost;
     struct load_socket socket;
     struct wire_heartbeat heartbeat;
+    struct read_ahead ahead;
     size_t used;  // The bytes of the socket's input that have been handled.
     char failure[400];
     bool has_broker_crashed;  // The failure is an internal error of the broker.

@@ -15,7 +15,7 @@ static bool acknowledges(const struct batch *b)
 }
 
 // The round trip makes sure that the source has read the acknowledgements before the connection is dropped.
-static void stop(struct batch *b, const char *why)
+void batch_stop(struct batch *b, const char *why)
 {
     if (!acknowledges(b)) {
         snprintf(b->failure, sizeof(b->failure), "%.*s", (int)strcspn(why, "\n"), why);
@@ -40,7 +40,7 @@ json_t *batch_ask(struct batch *b, const char *verb, json_t *fields)
     json_t *object = answer_is_ok(answer) ? json_incref(json_object_get(answer, "object")) : NULL;
     if (!object) {
         json_t *why = json_sprintf("Warren: %s", text_at(answer, "error"));
-        stop(b, json_string_value(why));
+        batch_stop(b, json_string_value(why));
         json_decref(why);
     }
     json_decref(answer);
@@ -69,7 +69,7 @@ static void acknowledge(struct batch *b, json_t *result)
             source_ack(b->source, b->tags[i], false);
         }
     }
-    stop(b, text_at(result, "failure")[0] ? text_at(result, "failure") : "Warren did not confirm");
+    batch_stop(b, text_at(result, "failure")[0] ? text_at(result, "failure") : "Warren did not confirm");
 }
 
 // Nodes before 0.6.0 read only base64, and confirm nothing of an attachment. A cutover has none of them.
@@ -137,6 +137,7 @@ void batch_add_again(struct batch *b, const struct source_message *message, bool
 
 void batch_deinit(struct batch *b)
 {
+    repeats_deinit(&b->repeats);
     buf_deinit(&b->records);
     buf_deinit(&b->headers);
     buf_deinit(&b->properties);

@@ -2,6 +2,7 @@
 // Messages on their way from one queue of the source to Warren. Only this and window.c acknowledge them.
 #pragma once
 #include "node/tools/migrate/migration.h"
+#include "node/tools/migrate/queues/repeats.h"
 #include "node/tools/migrate/source.h"
 
 enum { BATCH_MESSAGES_MAX = SOURCE_PREFETCH / 2 };  // The source sends the next batch while one is stored.
@@ -25,6 +26,7 @@ struct batch {
     bool exceeds_limits;     // As in struct fit.
     bool has_no_spare_room;  // Warren's queue takes only as many messages as are asked for.
     struct return_rules returns;
+    struct repeats repeats;
     uint64_t read_once;  // Messages that were too near their delivery limit to learn their own encoding.
     uint64_t exhausted;  // Messages that were read in their last delivery, and that Warren did not store.
     uint64_t unproven;   // Messages that the second reading may have mistaken for others (interference.h).
@@ -52,6 +54,8 @@ void batch_add(struct batch *b, const struct source_message *message, const char
 void batch_add_from_queue(struct batch *b, const struct source_message *message);
 // The same if the command has read the message before. `was_first` says that it was its first delivery.
 void batch_add_again(struct batch *b, const struct source_message *message, bool was_first);
+// Ends the move for that reason, with what has been flushed. The source gets back what it has delivered.
+void batch_stop(struct batch *b, const char *why);
 // Sends the batch to Warren and acknowledges what Warren confirms. Anything less than all fails the source.
 void batch_flush(struct batch *b);
 // Runs a verb about this queue on Warren, and takes the further `fields` of its request. Gives the

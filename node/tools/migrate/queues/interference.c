@@ -76,9 +76,14 @@ uint32_t interference_count_ready(struct interference *i, struct batch *b, struc
     return ready;
 }
 
+bool interference_doubts(const struct interference *i)
+{
+    return i->has_stranger || (i->has_shift && (i->has_twins || i->has_returned_behind));
+}
+
 void interference_judge(struct interference *i, struct batch *b)
 {
-    if (i->has_stranger || (i->has_shift && (i->has_twins || i->has_returned_behind))) {
+    if (interference_doubts(i)) {
         b->unproven += i->matched;
         i->matched = 0;
     }

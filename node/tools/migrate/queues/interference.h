@@ -30,5 +30,7 @@ struct own_share {
 };
 // Returns how many messages are ready, and notes a stranger if another client holds any.
 uint32_t interference_count_ready(struct interference *i, struct batch *b, struct own_share own);
+// Whether the signs so far put a match in doubt.
+bool interference_doubts(const struct interference *i);
 // Adds the matches that are in doubt to the batch's `unproven`. Each is added only once.
 void interference_judge(struct interference *i, struct batch *b);

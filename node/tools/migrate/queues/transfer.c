@@ -43,6 +43,7 @@ struct transfer {
     const char *refusal;         // Why the queue is not read, or NULL.
     json_t *conversion_refusal;  // It may be NULL.
     struct survey survey;        // It is complete if it has found no message of AMQP 1.0.
+    bool has_read_twice;         // So a message may be redelivered only because of this run.
     bool is_auto_delete;
     bool keeps_offsets;
     bool is_resumed;  // An earlier run has copied a part of the stream.
@@ -63,6 +64,21 @@ static struct source_counts reopen(struct transfer *t)
 
 // ---- queues ----
 
+// Before RabbitMQ 4.3, a quorum queue may drop a message that is given back, which is worse than a duplicate.
+static void take_message(struct transfer *t, const struct source_message *message)
+{
+    struct batch *b = &t->batch;
+    if (b->repeats.is_active && message->is_redelivered && !t->has_read_twice &&
+        repeats_include(&b->repeats, repeats_key(message->record.body)) &&
+        !(b->is_quorum && migration_own_delivery_limit(b->migration, t->queue) >= 0)) {
+        batch_flush(b);
+        source_requeue(b->source, 0);
+        batch_stop(b, REPEATS_FAILURE);
+    } else {
+        batch_add_from_queue(b, message);
+    }
+}
+
 // An auto-delete queue would be deleted with its messages when a consumer leaves.
 static void move_by_get(struct transfer *t, uint32_t ready)
 {
@@ -72,7 +88,7 @@ static void move_by_get(struct transfer *t, uint32_t ready)
         source_get(&t->source);
         event = source_next(&t->source, t->source.address->timeout_ms, &message);
         if (event == SOURCE_MESSAGE) {
-            batch_add_from_queue(&t->batch, &message);
+            take_message(t, &message);
         } else if (event == SOURCE_IDLE) {
             source_fail(&t->source, "the source did not answer in time");
         }
@@ -90,7 +106,7 @@ static void move_by_consumer(struct transfer *t, uint32_t ready)
         event = source_next(s, t->batch.count > 0 ? FLUSH_MS : QUIET_MS, &message);
         bool is_over = false;
         if (event == SOURCE_MESSAGE) {
-            batch_add_from_queue(&t->batch, &message);
+            take_message(t, &message);
             quiet_ms = 0;
             is_over = ++taken >= ready;
         } else if (t->batch.count > 0) {
@@ -164,6 +180,7 @@ static uint32_t move_unconverted(struct transfer *t, uint32_t count, uint32_t re
     while (t->wire && count > 0 && !t->source.failure[0]) {
         const uint64_t before = t->batch.confirmed;
         const enum window_end end = window_move(&t->batch, t->wire, count, t->order);
+        t->has_read_twice = true;
         if (end == WINDOW_DONE) {
             return 0;
         }
@@ -387,7 +404,7 @@ static void warn_of_earlier_messages(struct transfer *t, json_t *queue, bool is_
 {
     const char *text =
         "Warren's queue had messages before, and the source's come behind them; any that --copy "
-        "left there are then in it twice";
+        "left there stop the move, or with " BALANCE_FLAG " are then in it twice";
     if (t->is_resumed) {
         text = "if anything was published to Warren's stream since the last run, the source's messages come "
                "behind it";
@@ -403,6 +420,22 @@ static void name_conversions(struct transfer *t, uint64_t count, const char *why
     struct migration *m = t->batch.migration;
     (losses_are_accepted(m) ? losses_foresee : losses_record)(
         m, (struct loss){"conversion", t->queue, count, "unconverted message"}, why);
+}
+
+// A cutover has rules of its own for a queue that has messages, and a copy refuses one. What this run has
+// stored itself is no repeat.
+static void look_for_repeats(struct transfer *t, const struct queue_outcome *outcome)
+{
+    struct migration *m = t->batch.migration;
+    if (!t->before.has_content || outcome->messages > 0 || m->remote || t->batch.leaves_messages ||
+        migration_is_stream(t->queue) || losses_are_accepted(m)) {
+        return;
+    }
+    json_t *error = repeats_load(&t->batch.repeats, m, t->queue);
+    if (error) {
+        source_fail(&t->source, "Warren: %s", text_at(error, "error"));
+    }
+    json_decref(error);
 }
 
 static void transfer_messages(struct transfer *t, json_t *queue, struct source_counts counts)
@@ -540,6 +573,7 @@ void migration_transfer(struct migration *m, struct queue_outcome *outcome)
     }
     plan_transfer(&t, queue, counts, is_stream);
     if (!is_dry_run && !t.source.failure[0] && !t.refusal) {
+        look_for_repeats(&t, outcome);
         transfer_messages(&t, queue, counts);
     }
     source_close(&t.source);

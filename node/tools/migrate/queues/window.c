@@ -4,8 +4,10 @@
 // The second takes each run of messages in their own protocol, and asks for no more than the run has.
 //
 // Messages may expire, or go to other consumers, between the readings. So each is identified by its body, and
-// one that is not expected is given back for the next window. Bodies may be equal, so what was stored is
-// named if there is a sign that the messages were not the same (interference.h).
+// one that is not expected is given back for the next window. Bodies may be equal, so a run is stored only
+// after it has been received and the queue has been counted. If there is a sign that the messages are not the
+// same (interference.h), the window is read again, and if the doubt stays, the move stops. Only in a closed
+// vhost or with --accept-loss are they stored all the same, and named.
 //
 // RabbitMQ cannot send a decimal header in AMQP 1.0. For a queue with one, the first reading is in AMQP 0-9-1
 // and keeps the messages. The second takes all others in AMQP 1.0, and stores the form that each came in.
@@ -19,6 +21,7 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/tools/ctl/interrupt.h"
+#include "node/tools/migrate/losses.h"
 #include "node/tools/migrate/queues/amqp10_access.h"
 #include "node/tools/migrate/queues/amqp10_origin.h"
 #include "node/tools/migrate/queues/interference.h"
@@ -30,7 +33,9 @@ enum {
     RUN_MAX = SOURCE_PREFETCH,
     WINDOW_MESSAGES = RUN_MAX,  // So a run of one encoding is the whole window, and returns in its order.
     WINDOW_BYTES = 32 << 20,
-    FIRST_REQUEST = 8,           // The sizes of these decide how many follow.
+    RUN_BYTES_MAX = 2 * WINDOW_BYTES,  // A run is in memory as a whole.
+    REREADINGS_MAX = 2,                // Of a window in doubt. Each may count as a failed delivery.
+    FIRST_REQUEST = 8,                 // The sizes of these decide how many follow.
     KEPT_BYTES_MAX = 256 << 20,  // Beyond this, a message that may have come from MQTT moves as AMQP 1.0.
     QUIET_MS = 500,              // After this long without a message, the source is asked whether it has any.
 };
@@ -40,7 +45,9 @@ struct seen {
     struct origin_note note;  // After a reading in AMQP 0-9-1, its origin is not known.
     bool is_taken_in_amqp10;  // By the second reading.
     uint64_t tag;             // Of a first reading in AMQP 0-9-1.
-    size_t at, len;  // In `kept`: the delivery with ORIGIN_AMQP10_OR_MQTT, or the record in AMQP 0-9-1.
+    size_t at, len;      // In `kept`: the delivery with ORIGIN_AMQP10_OR_MQTT, or the record in AMQP 0-9-1.
+    size_t outline_len;  // With ORIGIN_AMQP09, `at` has the delivery's outline instead.
+    size_t bytes;
 };
 
 // A message that the source has delivered in one run.
@@ -61,10 +68,17 @@ struct window {
     bool has_run;                     // The second reading has begun.
     bool is_outdated;                 // A run has not brought what was expected.
     bool is_too_short;                // See WINDOW_TOO_SHORT.
+    bool is_careful;                  // It stores no message whose match is in doubt.
+    bool has_doubted;                 // That is why the window is outdated.
+    bool has_repeat;                  // The first reading has a message that Warren may have already.
+    bool has_shortfall;               // The queue has fewer messages than it should.
+    bool has_passed_over;             // Messages are missing at the head, as after their expiry.
+    bool ignores_forms;               // origin_forms_match has proved wrong for this queue.
+    uint32_t rereadings;              // Since a message was last stored.
     uint32_t ready;                   // What the queue has before the next run, if none has left it.
     struct interference interference;
     struct buf kept, scratch;
-    struct buf deliveries;  // Those of a run in AMQP 1.0, each behind its length.
+    struct buf deliveries;  // Those of a run, each behind its length, or in AMQP 0-9-1 behind its tag.
 
     // The messages of one run. Those that are given to the batch have their positions as tags.
     uint32_t held_count;
@@ -85,8 +99,9 @@ static const struct seen *seen_at(const struct window *w, size_t number)
 
 // ---- the first reading ----
 
-static void add_seen(struct window *w, const struct seen *seen, size_t bytes, bool is_kept)
+static void add_seen(struct window *w, struct seen *seen, size_t bytes, bool is_kept)
 {
+    seen->bytes = bytes;
     buf_bytes(&w->seen, seen, sizeof(*seen));
     w->read_count++;
     w->read_bytes += bytes;
@@ -103,7 +118,12 @@ static void note_message(struct window *w, struct span message)
         seen.at = w->kept.len;
         seen.len = message.len;
         buf_span_bytes(&w->kept, message);
+    } else if (seen.note.origin == ORIGIN_AMQP09 && w->is_careful && w->kept.len <= KEPT_BYTES_MAX) {
+        seen.at = w->kept.len;
+        origin_put_outline(&w->kept, message);
+        seen.outline_len = w->kept.len - seen.at;
     }
+    w->has_repeat |= !seen.note.is_first && origin_is_repeat(message, &w->batch->repeats);
     seen.is_taken_in_amqp10 = seen.note.origin == ORIGIN_AMQP10;
     add_seen(w, &seen, message.len, seen.len > 0);
 }
@@ -133,6 +153,8 @@ static void note_amqp09_message(struct window *w, struct source_message *message
                         .is_taken_in_amqp10 = !origin_has_decimal(message->record.properties),
                         .tag = message->tag,
                         .at = w->kept.len};
+    w->has_repeat |=
+        message->is_redelivered && repeats_include(&w->batch->repeats, repeats_key(message->record.body));
     load_record_put(&w->kept, &message->record);
     seen.len = w->kept.len - seen.at;
     add_seen(w, &seen, seen.len, true);
@@ -354,6 +376,7 @@ static void read_first(struct window *w, uint32_t wanted)
 {
     w->seen.len = w->kept.len = w->next = 0;
     w->is_outdated = w->has_run = false;
+    w->has_doubted = w->has_repeat = w->has_shortfall = w->has_passed_over = false;
     (w->order == WINDOW_AMQP10_FIRST ? read_first_in_amqp10 : read_first_in_amqp09)(w, wanted);
 }
 
@@ -367,7 +390,7 @@ static const struct seen *recognise(struct window *w, const struct origin_note *
     for (; !w->is_outdated && w->next < seen_count(w); w->next++) {
         const struct seen *seen = seen_at(w, w->next);
         if (now->data_crc != seen->note.data_crc && now->body_crc != seen->note.body_crc) {
-            w->interference.has_shift = true;
+            w->interference.has_shift = w->has_passed_over = true;
             continue;
         }
         if (seen->is_taken_in_amqp10 == is_in_amqp10) {
@@ -382,13 +405,26 @@ static const struct seen *recognise(struct window *w, const struct origin_note *
     return NULL;
 }
 
+// Returns true, and ends the window, if a message that was matched must not be stored. Messages expire at the
+// head, so if the queue is short of messages and none is missing there, a client may have taken them.
+static bool doubts_match(struct window *w, bool forms_match)
+{
+    // The first message of a window that was just read again differs only if the comparison is wrong.
+    w->ignores_forms |= !forms_match && w->rereadings > 0 && w->next == 1 && !w->has_shortfall;
+    const bool is_in_doubt = interference_doubts(&w->interference) ||
+                             (w->has_shortfall && !w->has_passed_over) || (!forms_match && !w->ignores_forms);
+    w->has_doubted |= w->is_careful && is_in_doubt;
+    w->is_outdated |= w->has_doubted;
+    return w->has_doubted;
+}
+
 // It is called while the run's messages are held. Returns false if others have left the queue meanwhile.
 static bool count_after_run(struct window *w, uint32_t received)
 {
     const bool is_whole = source_count(w->batch->source).ready + received >= w->ready;
     w->ready -= min_u32(received, w->ready);
     if (!is_whole && !w->batch->source->failure[0]) {
-        w->interference.has_shift = true;
+        w->interference.has_shift = w->has_shortfall = true;
         w->interference.has_stranger |= !w->batch->may_expire;  // Then a client has taken them.
     }
     return is_whole;
@@ -408,11 +444,12 @@ static void add_in_own_form(struct window *w, const struct seen *seen, enum orig
     struct source_message message = kept_message(w, seen);
     if (origin_is_amqp10(origin, message.record.properties)) {
         add_as_amqp10(w, delivered, position);
-    } else if (origin_forms_agree(delivered, &message.record)) {
+    } else if (!origin_forms_agree(delivered, &message.record)) {
+        w->is_outdated = w->interference.has_stranger = true;
+        w->has_doubted |= w->is_careful;
+    } else if (!doubts_match(w, origin != ORIGIN_AMQP09 || origin_forms_match(delivered, &message.record))) {
         message.tag = position;
         batch_add_from_queue(w->batch, &message);
-    } else {
-        w->is_outdated = w->interference.has_stranger = true;
     }
 }
 
@@ -479,6 +516,11 @@ static void add_received(struct window *w, struct source_message *message)
     const struct origin_note now = {.is_first = !message->is_redelivered, .data_crc = crc, .body_crc = crc};
     const struct seen *seen = recognise(w, &now, false);
     held->is_matched = seen && !origin_has_decimal(record->properties);
+    if (held->is_matched && !held->is_last_delivery &&
+        doubts_match(w, seen->outline_len == 0 ||
+                            origin_forms_match(span_of(w->kept.ptr + seen->at, seen->outline_len), record))) {
+        return;
+    }
     if (held->is_last_delivery) {
         held->may_be_converted = !origin_has_decimal(record->properties);
         batch_add_from_queue(w->batch, message);
@@ -489,13 +531,29 @@ static void add_received(struct window *w, struct source_message *message)
     }
 }
 
+static void put_delivery(struct window *w, struct source_message *message)
+{
+    buf_u64(&w->deliveries, message->tag);
+    buf_u8(&w->deliveries, message->is_redelivered);
+    load_record_put(&w->deliveries, &message->record);
+    w->held_count++;
+}
+
 static void take_in_amqp09(struct window *w, uint32_t count)
 {
     struct source *s = w->batch->source;
-    receive_amqp09(w, count, add_received);
+    w->deliveries.len = 0;
+    receive_amqp09(w, count, put_delivery);
+    count_after_run(w, w->held_count);
+    w->held_count = 0;
+    for (struct reader deliveries = reader_of(buf_span(&w->deliveries)); reader_left(&deliveries) > 0;) {
+        struct source_message message = {.tag = reader_u64(&deliveries)};
+        message.is_redelivered = reader_u8(&deliveries) != 0;
+        load_record_read(&deliveries, &message.record);
+        add_received(w, &message);
+    }
     const uint32_t stored = store_run(w);
     source_stop_consuming(s);
-    count_after_run(w, w->held_count);
     if (stored > 0) {
         source_ack(s, w->held[stored - 1].tag, true);
     }
@@ -514,8 +572,10 @@ static void take_run(struct window *w, uint64_t most)
 {
     const bool is_amqp10 = seen_at(w, w->next)->is_taken_in_amqp10;
     uint32_t count = 1;
-    while (count < min_u64(most, RUN_MAX) && w->next + count < seen_count(w) &&
+    size_t bytes = seen_at(w, w->next)->bytes;
+    while (count < min_u64(most, RUN_MAX) && bytes < RUN_BYTES_MAX && w->next + count < seen_count(w) &&
            seen_at(w, w->next + count)->is_taken_in_amqp10 == is_amqp10) {
+        bytes += seen_at(w, w->next + count)->bytes;
         count++;
     }
     w->held_count = 0;
@@ -564,6 +624,23 @@ static void judge_window(struct window *w)
     }
 }
 
+// It is called after a first reading, which has left the queue in its order.
+static void stop_if_in_doubt(struct window *w)
+{
+    struct batch *b = w->batch;
+    if (seen_count(w) == 0 || b->failure[0]) {
+        return;
+    }
+    if (w->has_repeat) {
+        batch_stop(b, REPEATS_FAILURE);
+    } else if (w->is_careful &&
+               (w->rereadings + w->interference.has_stranger >= REREADINGS_MAX || b->unproven > 0)) {
+        batch_stop(b, "another client uses the queue, or its messages expire, so those with equal bodies "
+                      "cannot be told apart between its two readings. Stop its clients or use a cutover, or "
+                      "give " BALANCE_FLAG " to move them even if some are converted");
+    }
+}
+
 static bool goes_on(const struct window *w, uint64_t end)
 {
     const struct batch *b = w->batch;
@@ -581,10 +658,13 @@ enum window_end window_move(struct batch *b, struct amqp10_wire *wire, uint32_t 
     assert(order == WINDOW_AMQP09_FIRST || b->returns.limit < 0);
     b->is_stored = w->is_stored;
     const uint64_t end = b->confirmed + count;
-    for (uint64_t before = UINT64_MAX; b->confirmed != before && goes_on(w, end);) {
+    w->is_careful = !b->migration->is_closed && !losses_are_accepted(b->migration);
+    for (uint64_t before = UINT64_MAX; (b->confirmed != before || w->has_doubted) && goes_on(w, end);) {
+        w->rereadings = b->confirmed == before ? w->rereadings + 1 : 0;
         before = b->confirmed;
         interference_init(&w->interference);
         read_first(w, (uint32_t)min_u64(end - b->confirmed, WINDOW_MESSAGES));
+        stop_if_in_doubt(w);
         while (w->next < seen_count(w) && !w->is_outdated && goes_on(w, end)) {
             take_run(w, end - b->confirmed);
         }

@@ -216,6 +216,7 @@ struct stream_wire *stream_wire_open(const struct address *a, struct stream_endp
     char port[16];
     snprintf(port, sizeof(port), "%u", to.port);
     if (load_socket_connect(&w->socket, to.host, port, a->is_stream_tls, a->ca_file)) {
+        read_ahead_start(&w->ahead, &w->socket);
         authenticate(w);
     }
     if (!w->failure[0]) {
@@ -235,6 +236,7 @@ void stream_wire_close(struct stream_wire *w)
         put_text(w, "done");
         exchange(w, at, STREAM_KEY_CLOSE);
     }
+    read_ahead_stop(&w->ahead);
     load_socket_deinit(&w->socket);
     free(w->vhost);
     free(w);

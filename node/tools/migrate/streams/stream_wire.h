@@ -5,6 +5,7 @@
 // stream leaves the connection usable once stream_wire_recover has been called.
 #pragma once
 #include "node/tools/migrate/address.h"
+#include "node/tools/migrate/read_ahead.h"
 #include "node/tools/migrate/streams/osiris_chunk.h"
 #include "node/tools/perf/load_socket.h"
 
@@ -20,6 +21,7 @@ struct stream_wire {
     struct stream_endpoint dialled, advertised;
     char *vhost;
     struct load_socket socket;
+    struct read_ahead ahead;
     size_t used;  // The bytes of the socket's input that have been handled.
     char failure[400];
     uint32_t frame_max;
