@@ -13,7 +13,7 @@ export function AcceptLoss() {
 /**
  * Makes the change, unless the server's plan names a queue and the form's AcceptLoss is not checked.
  * @param {import("../ui/form.jsx").Form} form
- * @param {string} method
+ * @param {"POST" | "PUT" | "DELETE"} method
  * @param {string} target
  * @param {unknown} [body]
  */
