@@ -370,7 +370,7 @@ static void verb_rebalance(struct mgmt_request *r)
     }
 }
 
-// A node of 0.2 would ignore --dry-run and move the leaders, so warrenctl asks for a plan by this name.
+// warrenctl asks for a dry run by this name, which is not logged as a change.
 static void verb_plan_rebalance(struct mgmt_request *r)
 {
     json_t *options = json_pack("{s:s}", "dry-run", "true");
