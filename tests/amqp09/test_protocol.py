@@ -8,14 +8,7 @@ import difflib, os
 
 import pytest
 
-from protocol import EXPECTED, SCENARIOS, run_all
-
-
-def in_old_places(lines):
-    """RabbitMQ serves what a close gives back in the order of its last delivery, which here is 1 and 0."""
-    first, second = [i for i in range(lines.index("-- channel closed by the client"), len(lines)) if "get-ok" in lines[i]][:2]
-    (head, message), (other_head, other_message) = (lines[i].split(" | ", 1) for i in (first, second))
-    lines[first], lines[second] = f"{head} | {other_message}", f"{other_head} | {message}"
+from protocol import EXPECTED, SCENARIOS, run_all, with_old_places
 
 
 @pytest.fixture(scope="module")
@@ -29,8 +22,7 @@ def test_warren_answers_as_rabbitmq_did(transcripts, name):
     with open(os.path.join(EXPECTED, name + ".txt")) as f:
         # The recordings are of 4.3, and Warren announces 4.4.
         wanted = f.read().replace("'version'] RabbitMQ 4.3.", "'version'] RabbitMQ 4.4.").splitlines()
-    if name == "get_and_settle":
-        in_old_places(wanted)
+    wanted = with_old_places(name, wanted)
     if difference := list(difflib.unified_diff(wanted, transcripts[name], "RabbitMQ", "Warren", n=4, lineterm="")):
         pytest.fail("\n".join(difference), pytrace=False)
 

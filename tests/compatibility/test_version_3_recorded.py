@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import sandbox
-from protocol import EXPECTED, run_all
+from protocol import EXPECTED, run_all, with_old_places
 from version3_scenarios import SCENARIOS_OF_3
 from warren import Cluster
 
@@ -24,7 +24,7 @@ def difference(name, answers):
     path = HERE / "recorded" / f"{name}.txt"
     recorded = (path if path.exists() else Path(EXPECTED, path.name)).read_text().splitlines()
     sides = [[re.sub(r" reply_text=.* class_id=", " class_id=", line) for line in side]
-             for side in (recorded, answers)]
+             for side in (with_old_places(name, recorded), answers)]
     return [line for line in list(difflib.unified_diff(*sides, n=0, lineterm=""))[2:] if line[0] in "-+"]
 
 

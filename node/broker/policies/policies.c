@@ -637,15 +637,8 @@ void policy_record_put(struct meta_command *c, const char *vhost, const struct b
 
 enum feature policy_feature(struct span definition)
 {
-    struct table_value keep_for;
-    if (table_find(definition, POLICY_KEEP_FOR, &keep_for) && policy_age_ms(&keep_for) == 0) {
-        return FEATURE_KEPT_DURATIONS;
-    }
     const struct policy_key *newest = policy_newest_key(definition, false);
-    if (newest && feature_level(newest->feature) > feature_level(FEATURE_POLICIES)) {
-        return newest->feature;
-    }
-    return FEATURE_POLICIES;
+    return newest ? newest->feature : FEATURE_NONE;
 }
 
 static void edit_policy(struct broker *b, const char *vhost, const char *name, bool is_operator,
@@ -653,7 +646,7 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
 {
     const ProtobufCMessage *fields = r ? &r->base : NULL;
     const enum feature feature =
-        r ? policy_feature(span_of(r->definition.data, r->definition.len)) : FEATURE_POLICIES;
+        r ? policy_feature(span_of(r->definition.data, r->definition.len)) : FEATURE_NONE;
     struct buf leaf = {0};
     const struct record_edit edit = {.path = path_policy(vhost, name, is_operator, &leaf),
                                      .fields = fields,

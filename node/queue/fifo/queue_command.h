@@ -47,12 +47,12 @@ enum queue_command_kind {
     // (struct queue_id).
     QUEUE_COMMAND_FORGET = 60,
     QUEUE_COMMAND_PAUSE = 61,  // CLUSTER_LEVEL_FIFTH. u64: for how many ms, or one of the values in queue_pause.h.
-    QUEUE_COMMAND_COPY = 70,   // FEATURE_STANDBY. See queue_copy_command.h.
+    QUEUE_COMMAND_COPY = 70,   // See queue_copy_command.h.
     // CLUSTER_LEVEL_SIXTH. A session's control command: u32 consumer, and deferral tokens, each with a u16 length.
     QUEUE_COMMAND_CLAIM = 62,
     // FEATURE_KEPT_MESSAGES. The oldest kept messages go, until u64 messages or u64 bytes have gone.
     QUEUE_COMMAND_SHED = 63,
-    // FEATURE_DELETION_HOLDS. u8 if-empty, u8 if-unused. The queue is deleted if it meets those that are 1.
+    // u8 if-empty, u8 if-unused. The queue is deleted if it meets those that are 1.
     QUEUE_COMMAND_DELETE = 64,
 };
 
@@ -135,7 +135,7 @@ struct queue_enqueue_wire {
     // 1 only on the way to the leader, from CLUSTER_LEVEL_SIXTH on: `delay_ms` is a time since 1970. The leader logs
     // the delay that is left.
     uint8_t is_timed;
-    uint8_t has_follows;  // 1 only with FEATURE_MQTT_OUTBOX: queue_message.follows (u64) stands before the exchange.
+    uint8_t has_follows;  // 1: queue_message.follows (u64) stands before the exchange.
     uint32_t keys_len;
     uint32_t header_len;
     uint32_t annotations_len;

@@ -65,7 +65,7 @@ enum stream_question {
     // as its value, and the position as its payload.
     QUESTION_WRITE_COPY = 10,
     // As QUESTION_STATS, for the leader of `epoch` (stream_query_hold_if_empty). It needs
-    // FEATURE_STREAM_DELETION_CONDITIONS.
+    // FEATURE_DELETION_CONDITIONS.
     QUESTION_HOLD_IF_EMPTY = 11,
 };
 

@@ -30,3 +30,14 @@ def run_all(port, ctl, only="", stream_port=None, scenarios=SCENARIOS):
     with ThreadPoolExecutor(AT_ONCE) as pool:
         runs = {fn.__name__: pool.submit(run, fn, port, ctl, stream_port) for fn in scenarios if only in fn.__name__}
         return {name: r.result() for name, r in runs.items()}
+
+
+def with_old_places(name, lines):
+    """RabbitMQ serves what a close gives back in the order of its last delivery. In Warren it takes its old place."""
+    lines = list(lines)
+    if name == "get_and_settle":
+        after_close = range(lines.index("-- channel closed by the client"), len(lines))
+        first, second = [i for i in after_close if "get-ok" in lines[i]][:2]
+        (head, message), (other_head, other_message) = (lines[i].split(" | ", 1) for i in (first, second))
+        lines[first], lines[second] = f"{head} | {other_message}", f"{other_head} | {message}"
+    return lines
