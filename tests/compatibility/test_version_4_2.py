@@ -11,7 +11,7 @@ from proton.utils import BlockingConnection
 
 from http_api import Api
 from lone_node import Node
-from protocol import run_all
+from protocol import run_all, with_old_places
 from real_rabbitmq import RabbitMQ
 from version3_scenarios import SCENARIOS_OF_3
 from waiting import LIMIT_S
@@ -42,7 +42,8 @@ def check_scenarios(port, ctl):
     answers = run_all(port, ctl, scenarios=SCENARIOS)
     assert answers.keys() == RECORDED.keys()
     for name, lines in answers.items():
-        assert codes("\n".join(lines)) == codes(RECORDED[name]), name
+        wanted = with_old_places(name, RECORDED[name].splitlines())
+        assert codes("\n".join(lines)) == codes("\n".join(wanted)), name
 
 
 @pytest.fixture(scope="module")
