@@ -6,6 +6,7 @@ are held below its level.
 import contextlib
 import json
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 
@@ -105,6 +106,24 @@ def test_rolling_restart_stops_no_node_until_the_level_is_raised(tmp_path):
         cluster.ctl("n1", *RAISE)
         wait_until(lambda: [stored_level(cluster, node) for node in NODES] == [FLOOR] * 3, "the level")
         assert "would restart 3 of 3" in cluster.ctl("n1", "rolling_restart", "--dry-run").stdout
+
+
+@pytest.mark.parametrize("version", [release.version for release in releases()[1:-1]])
+def test_no_backup_is_written_that_the_older_node_could_not_restore(version, tmp_path, monkeypatch):
+    """The new package is installed while the old node runs. A stand-in answers with its recorded export."""
+    monkeypatch.chdir(tmp_path)
+    definitions = Recording(version, "lone").digest["definitions"]
+    with socket.create_server("node", family=socket.AF_UNIX) as node:
+        node.settimeout(LIMIT_S)
+        with subprocess.Popen([f"{build}/warrenctl", "--socket=node", "backup", "saved"],
+                              stderr=subprocess.PIPE, text=True) as backup:
+            with node.accept()[0] as link, link.makefile("rw") as lines:
+                assert json.loads(lines.readline())["verb"] == "backup_definitions"
+                print(json.dumps({"exit": 0, "object": definitions}), file=lines)
+            node.close()
+            error = backup.communicate(timeout=LIMIT_S)[1]
+    assert backup.returncode == 69 and f"the warrenctl of {version}" in error
+    assert [path.name for path in tmp_path.iterdir()] == ["node"]
 
 
 @pytest.mark.long
