@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Commands about nodes: made known, replaced, forgotten, in maintenance mode (nodes.c projects what comes of them).
-#include "node/base/level.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
 #include "node/broker/record.h"
@@ -55,12 +54,9 @@ void broker_node_put(struct broker *b, struct span name, struct span store_id, s
     meta_command_init(&c);
     node_record_put(b, &c, op->name, store_id, address, 0, 0, NULL);
     meta_allocate_ids(&c, 0, 2);
-    // Several nodes may ask for the last place. The log of older data gets no condition that is new to it.
-    if (broker_level(b) >= CLUSTER_LEVEL_FLOOR) {
-        struct meta_path nodes = path_node(name);
-        nodes.depth--;
-        meta_require(&c, &nodes, META_IF_CHILDREN_MAX, LIMIT_MEMBERS);
-    }
+    struct meta_path nodes = path_node(name);
+    nodes.depth--;
+    meta_require(&c, &nodes, META_IF_CHILDREN_MAX, LIMIT_MEMBERS);  // Several nodes may ask for the last place.
     op_submit(op, &c);
 }
 

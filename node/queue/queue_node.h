@@ -13,8 +13,6 @@ struct queue_peer {
     bool is_draining;  // It is in maintenance mode.
     bool is_leaving;   // It is being decommissioned, and must get no new replica.
     bool is_retired;   // It was forgotten or lost its disk, and this id never returns.
-    // Of a retired id: the node that is to get its replicas without a move of the planner, or 0.
-    uint32_t successor;
 };
 
 #define QUEUE_NODE_LEAVING "the node is being decommissioned"
@@ -37,7 +35,6 @@ struct queue_driver_env {
     uint32_t (*worker_of)(void *ctx, uint64_t group);
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     struct queue_peer (*node)(void *ctx, uint32_t node_id);
-    uint32_t (*cluster_level)(void *ctx);
     // Replaces the members and the epoch in a queue's record if that still has `record->version`. Calls
     // `done` once, later.
     void (*grant)(void *ctx, const struct queue_record *record, void (*done)(void *arg, enum rc rc),

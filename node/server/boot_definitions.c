@@ -3,7 +3,7 @@
 //
 // Listeners stay closed until the import has ended, so that the first client finds its user and its queues.
 // In a new cluster the import waits for all listed nodes, because a queue is placed on the nodes that are
-// members when it is declared. During a rolling upgrade it waits for the last node, and clients do not.
+// members when it is declared.
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/base/units.h"

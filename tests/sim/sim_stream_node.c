@@ -310,12 +310,6 @@ static struct stream_node describe_node(void *ctx, uint32_t id)
     return (struct stream_node){.is_alive = id == worker->node->id || worker->node->sees[id]};
 }
 
-static uint32_t cluster_level(void *ctx)
-{
-    (void)ctx;
-    return CLUSTER_LEVEL_OWN;
-}
-
 // ---- life ----
 
 // A restarted node first sees an older copy of the metadata, as LMDB may give it after a crash.
@@ -351,7 +345,6 @@ static void worker_start(struct world_node *n, uint32_t number)
         .post = post,
         .peer = peer,
         .node = describe_node,
-        .cluster_level = cluster_level,
         .scrub_rate = w->has_flips ? 8 << 20 : 0,
         .write_grant = write_grant,
         .ctx = worker,

@@ -235,9 +235,8 @@ void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct br
     exchange_declare_again(op);
 }
 
-// ---- auto-delete
-// ------------------------------------------------------------------------------------------------- Frozen:
-// this is only for exchanges whose record an early release made. The others go by themselves.
+// ---- auto-delete ----
+// Frozen: this is only for exchanges whose record an early release made. The others go by themselves.
 
 static void idle_committed(struct op *op, const struct meta_result *r)
 {

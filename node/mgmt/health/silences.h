@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The findings that an operator has silenced. Each silence is a global parameter, so it holds for the whole
-// cluster, is part of the definitions, and is stored by nodes of earlier releases too. Thread: worker 0.
+// cluster and is part of the definitions. Thread: worker 0.
 #pragma once
 #include "node/mgmt/operation.h"
 

@@ -2,7 +2,7 @@
 // load_messages puts a batch of messages (load_record.h) into one queue or stream without routing them, so
 // that they keep their exchange, routing key and user-id. The answer's object has "confirmed", with a boolean
 // for each message from the first on, and "failure" unless all were confirmed. The batch is the
-// request's attachment, or its body in base64.
+// request's attachment. The tool of 0.8.0 sends it as the body, in base64.
 //
 // The sender gives up its copy of what is confirmed. So the batch ends before the first message that would
 // take a queue beyond a length limit, where a publish would push out an older one. If the request has

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The body of a load_messages request is the base64 of a sequence of these records.
+// A load_messages request carries a sequence of these records.
 #pragma once
 #include "node/base/buf.h"
 #include "node/base/reader.h"

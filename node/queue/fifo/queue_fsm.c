@@ -6,6 +6,9 @@
 // vain, the state moves once. After each command come checkout and limits, in this order: what is delivered no longer counts,
 // and who has credit gets a message before it is dropped for being one too many.
 //
+// Each branch for a `command_level` below the floor, here and in the other files of this folder, is frozen.
+// It replays old logs, so what it does must not change.
+//
 // Not here: reading messages, sending, time. The stamp of the command is the only clock.
 #include "node/base/feature.h"
 #include "node/queue/fifo/queue_deferrals.h"

@@ -9,7 +9,7 @@
 // message groups (queue_groups_snapshot.c) and kept messages (kept_snapshot.c).
 //
 // The rest starts with its version. Version 2 is the whole of version 1 as a string, then what queue_fsm_snapshot_extra.c
-// writes. It is used only when there is such state, so a queue stays readable by older nodes while the cluster has any.
+// writes. It is used only when there is such state. The reading of each released version must not change.
 // The digest is the sum over what a snapshot would hold, with references in list order, so it knows nothing of memory.
 #include "node/base/crc32c.h"
 #include "node/queue/fifo/queue_deferrals.h"

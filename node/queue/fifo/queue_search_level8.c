@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Only for cluster level 8: the search for a poison message (queue_search_level8.h).
+// Frozen: the search for a poison message of cluster level 8 (queue_search_level8.h).
 //
 // A close counts as a failure of every message that the consumer held, so the counts do not tell which one
 // is to blame. The queue therefore watches the suspect that has failed most. A healthy consumer acknowledges

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Only for cluster level 8: the search for a poison message that version 0.7.0 made under the default
-// delivery limit. It replays the logs and snapshots of that level, and serves clusters that are held at it,
-// so what it does must not change. The first command of a later level ends a search, and queue_fsm_blame.h
-// takes over. Pure; the worker of the queue.
+// Frozen: the search for a poison message that version 0.7.0 made under the default delivery limit. It only
+// replays the logs and snapshots of cluster level 8, so what it does must not change. The first command of a
+// later level ends a search, and queue_fsm_blame.h takes over. Pure; the worker of the queue.
 #pragma once
 #include "node/queue/fifo/queue_fsm.h"
 

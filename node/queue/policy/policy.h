@@ -14,9 +14,8 @@
 // `why`; the reply code is always 406 and closes the channel. x-queue-type is the caller's to check.
 MUST_USE bool policy_check_arguments(enum queue_type type, struct span vhost, struct span queue,
                                      struct span arguments, struct buf *why);
-// That check accepts these two arguments of RabbitMQ 3: x-queue-version 1,
-// and x-consumer-timeout for a type that RabbitMQ 4 lets have it only from a policy.
-bool policy_has_first_version(struct span arguments);
+// That check accepts this argument of RabbitMQ 3: x-consumer-timeout for a type that RabbitMQ 4 lets have it
+// only from a policy.
 bool policy_has_old_timeout(enum queue_type type, struct span arguments);
 // True if the tables write this argument differently, but mean the same. That holds for equal ages, such as
 // 24h and 1D. It also holds for the locator under its two names, and for version 1 and no version, since the

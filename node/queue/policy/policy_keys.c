@@ -248,7 +248,7 @@ static bool find_locator(struct span arguments, struct table_value *out)
            table_find(arguments, "x-queue-master-locator", out);
 }
 
-bool policy_has_first_version(struct span arguments)
+static bool has_first_version(struct span arguments)
 {
     struct table_value v;
     int64_t version;
@@ -271,7 +271,7 @@ bool policy_means_the_same(struct span arguments, struct span others, const char
                policy_age_ms(&a) == policy_age_ms(&b);
     }
     if (strcmp(name, "x-queue-version") == 0) {
-        return policy_has_first_version(has_a ? arguments : others);
+        return has_first_version(has_a ? arguments : others);
     }
     const bool is_locator =
         strcmp(name, "x-queue-master-locator") == 0 || strcmp(name, "x-queue-leader-locator") == 0;

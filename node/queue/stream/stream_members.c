@@ -173,8 +173,8 @@ void members_request(struct stream_replica *r, enum stream_question action, uint
     }
 }
 
-// The record keeps the place of a retired node, and the planner fills it. Until the cluster has a planner, a
-// node that comes back under a new id gets its replica here.
+// The record keeps the place of a retired node, and the planner fills it. The simulator of streams has no
+// planner, so there a node that comes back under a new id gets its replica here.
 static bool replace_retired(struct stream_replica *r)
 {
     struct stream_grant g = next_grant(r);

@@ -91,13 +91,7 @@ static struct stream_node describe_node(void *ctx, uint32_t node_id)
     return (struct stream_node){.is_alive = p.is_alive,
                                 .is_draining = p.is_draining,
                                 .is_leaving = p.is_leaving,
-                                .is_retired = p.is_retired,
-                                .successor = p.successor};
-}
-
-static uint32_t cluster_level(void *ctx)
-{
-    return env_of(ctx)->cluster_level(env_of(ctx)->ctx);
+                                .is_retired = p.is_retired};
 }
 
 static void write_grant(void *ctx, const struct stream_record *record, void (*done)(void *arg, enum rc rc),
@@ -180,7 +174,6 @@ void *stream_driver_create(enum queue_type type, const struct queue_driver_env *
         .post = post,
         .peer = peer,
         .node = describe_node,
-        .cluster_level = cluster_level,
         .scrub_rate = env->scrub_rate,
         .write_grant = write_grant,
         .ctx = d,

@@ -59,7 +59,7 @@ struct stream_node {
     bool is_draining;  // It is in maintenance mode.
     bool is_leaving;   // It is being decommissioned, and must get no new replica.
     bool is_retired;   // It was forgotten or lost its disk, and this id never returns.
-    // Of a retired id: the node that is to get its replicas without a move of the planner, or 0.
+    // Of a retired id: the node that is to get its replicas, in a simulation without a planner. Otherwise 0.
     uint32_t successor;
 };
 
@@ -77,7 +77,6 @@ struct stream_service_config {
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     struct stream_service *(*peer)(void *ctx, uint32_t worker);
     struct stream_node (*node)(void *ctx, uint32_t node_id);
-    uint32_t (*cluster_level)(void *ctx);
     // Replaces the grant in the stream's record if that still has `record->version`. Calls `done` once,
     // later, after a successful change has been reported through stream_service_record.
     void (*write_grant)(void *ctx, const struct stream_record *record, void (*done)(void *arg, enum rc rc),

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // --dry-run. For a verb that removes, moves or closes things, it counts them.
 //
-// The command itself is never sent, since a node of an older version would ignore the option and carry it
-// out. The counts come from listings, and from verbs that only plan. If they cannot be had, the dry run still
-// succeeds, with a warning. Only a bad value for a search or a replay is an error.
+// The command itself is never sent. The counts come from listings, and from verbs that only plan. If they
+// cannot be had, the dry run still succeeds, with a warning. Only a bad value for a search or a replay is an
+// error.
 #include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/messages/message_filter.h"

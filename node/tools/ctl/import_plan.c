@@ -160,7 +160,7 @@ static void describe(json_t *queues, json_t *queue, struct buf *to)
 void import_plan_compare(const struct import_plan *p, json_t *queue, const char *origin, json_t *rows)
 {
     if (!json_object_get(p->judged, "queues")) {
-        return;  // A node before 0.5.0 does not say.
+        return;
     }
     struct buf here = {0}, there = {0}, detail = {0};
     describe(p->here, queue, &here);

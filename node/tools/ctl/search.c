@@ -16,7 +16,9 @@ bool search_has_new_filter(const struct command *c)
            message_filter_is_new(c->request);
 }
 
-// The node only checks the permission for find_messages, which came with these options.
+// No handshake refuses an older node on this host, which runs on after a new package is installed. It would
+// ignore these options and remove too many messages. It also lacks find_messages, so the node is asked to
+// check the permission for that.
 json_t *search_check_node(struct target *t)
 {
     if (!search_has_new_filter(t->command)) {

@@ -233,10 +233,6 @@ json_t *migration_check_states(struct migration *m, json_t *document)
 {
     json_t *vhosts,
         *error = migration_list(m, "list_vhosts", NULL, json_pack("[s, s]", "name", "state"), &vhosts);
-    if (answer_exit(error) == EXIT_USAGE) {  // An older node has neither the column nor standbys.
-        json_decref(error);
-        error = NULL;
-    }
     for (size_t i = 0; !error && i < json_array_size(vhosts); i++) {
         json_t *vhost = json_array_get(vhosts, i);
         enum vhost_state state;

@@ -257,10 +257,6 @@ static json_t *survey_vhost(struct reduction *r, const char *vhost)
                                             &queues);
     json_object_update_new(r->counts, restore_index(queues));
     json_decref(queues);
-    if (answer_exit(error) == EXIT_USAGE) {  // An older node lacks a column.
-        json_decref(error);
-        return cli_error(EXIT_UNAVAILABLE, "--to needs a node that runs this version of Warren");
-    }
     json_t *entry = json_pack("{s:s, s:s}", "vhost", vhost, "name", vhost);
     json_t *mqtt = backup_ask(&m->target, backup_request(&m->target, "backup_mqtt", entry));
     if (number_or(mqtt, "messages", 0) > 0) {

@@ -6,8 +6,7 @@
 #include "proto/amqp09/table.h"
 #include <stdio.h>
 
-enum { BATCH_BYTES = 512 << 10 };      // As base64 it still fits a request that one node passes to another.
-enum { BASE64_BYTES_MAX = 90 << 20 };  // As base64 it still fits the line of a request.
+enum { BATCH_BYTES = 512 << 10 };  // As base64 it still fits a request that one node passes to another.
 
 static bool acknowledges(const struct batch *b)
 {
@@ -72,15 +71,10 @@ static void acknowledge(struct batch *b, json_t *result)
     batch_stop(b, text_at(result, "failure")[0] ? text_at(result, "failure") : "Warren did not confirm");
 }
 
-// Nodes before 0.6.0 read only base64, and confirm nothing of an attachment. A cutover has none of them.
 static json_t *pack_records(const struct batch *b)
 {
     json_t *fields = json_pack("{s:b}", "exceeds_limits", b->exceeds_limits);
-    if (b->migration->remote || b->records.len > BASE64_BYTES_MAX) {
-        json_attach(fields, buf_span(&b->records));
-    } else {
-        json_object_set_new(fields, "body", json_base64(buf_span(&b->records)));
-    }
+    json_attach(fields, buf_span(&b->records));
     return fields;
 }
 

@@ -17,6 +17,3 @@ struct conversion {
 // Names the loss. Gives a text if the messages must stay, and otherwise NULL. The plan of a cutover gets
 // NULL, because its losses are refused together.
 json_t *conversion_judge(struct migration *m, struct conversion c);
-// Counts the messages of AMQP 1.0 in Warren's queue, and changes nothing. If the queue cannot be read, it
-// returns `all`.
-uint64_t conversion_count_in_warren(struct migration *m, json_t *queue, uint64_t all);

@@ -9,7 +9,6 @@
 #include "node/tools/ctl/interrupt.h"
 #include "node/tools/migrate/http.h"
 #include "node/tools/migrate/queues/backlog_fit.h"
-#include "node/tools/migrate/queues/conversion.h"
 #include "node/tools/migrate/queues/expiry.h"
 #include "node/tools/migrate/streams/stream_out.h"
 #include <stdlib.h>
@@ -26,17 +25,14 @@ static const char TOO_LONG[] =
 static const char TOO_SHORT_LIVED[] =
     "its message-ttl or expires is shorter in RabbitMQ, so messages would expire that Warren keeps; "
     "lengthen that time";
-
-#define OLD_NODE "the queue's leader or the node that was asked runs Warren 0.6.0"
-static const char CONVERTED[] = CONVERSION_REMARK ", because " OLD_NODE;
+static const char WOULD_CONVERT[] =
+    "Warren's node runs a release that would convert messages of AMQP 1.0; upgrade it first";
 
 struct unloading {
     json_t *queue;
     uint64_t moved, left;
-    bool has_ready;     // Among those that were left at the last count.
-    bool is_examined;   // The backlog that is being moved has been searched for messages of AMQP 1.0.
-    bool is_converted;  // A node converts such messages, and the run goes on all the same.
-    json_t *failure;    // NULL as long as the queue is tried.
+    bool has_ready;   // Among those that were left at the last count.
+    json_t *failure;  // NULL as long as the queue is tried.
 };
 
 void unload_note_error(struct sink *k, json_t *error)
@@ -70,28 +66,6 @@ static json_t *read_messages(struct migration *m, json_t *queue, uint64_t most)
         json_pack("{s:s}", "vhost", text_at(queue, "vhost")), json_pack("{s:b}", "keeps_amqp10", true));
 }
 
-static bool is_converted(json_t *answer)
-{
-    return answer_is_ok(answer) && !json_object_get(json_object_get(answer, "object"), "keeps_amqp10");
-}
-
-static bool would_be_converted(struct migration *m, json_t *queue)
-{
-    json_t *answer = read_messages(m, queue, 1);
-    const bool would_be = is_converted(answer);
-    json_decref(answer);
-    return would_be;
-}
-
-// For a queue whose messages a node converts. Gives a text if they must stay in Warren, and sets
-// `has_amqp10`.
-static json_t *judge_conversion(struct migration *m, json_t *queue, uint64_t messages, bool *has_amqp10)
-{
-    const uint64_t count = conversion_count_in_warren(m, queue, messages);
-    *has_amqp10 = count > 0;
-    return conversion_judge(m, (struct conversion){queue, count, OLD_NODE "; upgrade it first"});
-}
-
 static void plan_queue(struct migration *m, json_t *queue)
 {
     json_t *counts = json_object_get(queue, "counts");
@@ -107,13 +81,9 @@ static void plan_queue(struct migration *m, json_t *queue)
                !fits(m, queue, (uint64_t)ready, (uint64_t)messages, count_or(counts, "message_bytes", 0))) {
         refusal = TOO_LONG;
     }
-    bool converts = messages > 0 && refusal[0] == '\0' && would_be_converted(m, queue);
-    json_t *unaccepted = converts ? judge_conversion(m, queue, (uint64_t)messages, &converts) : NULL;
-    refusal = unaccepted ? json_string_value(unaccepted) : refusal;
     const bool is_refused = refusal[0] != '\0';
     migration_report(m, "messages", queue, is_refused ? "refused" : "move", is_refused ? 0 : messages,
-                     converts && !is_refused ? CONVERTED : refusal);
-    json_decref(unaccepted);
+                     refusal);
     m->incomplete += is_refused;
 }
 
@@ -143,20 +113,13 @@ static void delete_confirmed(struct migration *m, struct sink *k, json_t *queue,
 }
 
 // Returns how many messages it has moved.
-static size_t move_batch(struct migration *m, struct sink *k, struct unloading *u, uint64_t most)
+static size_t move_batch(struct migration *m, struct sink *k, json_t *queue, uint64_t most)
 {
-    json_t *queue = u->queue, *answer = read_messages(m, queue, most);
-    if (is_converted(answer) && !u->is_examined && !u->is_converted) {
-        bool has_amqp10;
-        json_t *refusal = judge_conversion(m, queue, most, &has_amqp10);
-        u->is_examined = true;
-        u->is_converted = has_amqp10 && !refusal;
-        if (refusal) {
-            source_fail(&k->link, "%s", json_string_value(refusal));
-            json_decref(refusal);
-            json_decref(answer);
-            return 0;
-        }
+    json_t *answer = read_messages(m, queue, most);
+    if (answer_is_ok(answer) && !flag_at(json_object_get(answer, "object"), "keeps_amqp10")) {
+        source_fail(&k->link, "%s", WOULD_CONVERT);
+        json_decref(answer);
+        return 0;
     }
     uint64_t ids[SINK_BATCH_MAX] = {0};
     struct confirmed confirmed = {0};
@@ -186,7 +149,6 @@ static void move_backlog(struct migration *m, struct sink *k, struct unloading *
 {
     const uint64_t ready = source_count(&k->link).ready;
     uint64_t end = u->moved + backlog->ready;
-    u->is_examined = false;
     const struct queue_limits limits = migration_remote_limits(m, u->queue);
     const bool is_too_long =
         limits.drops_head && !fits(m, u->queue, ready, backlog->ready, backlog->ready_bytes);
@@ -198,7 +160,7 @@ static void move_backlog(struct migration *m, struct sink *k, struct unloading *
         source_fail(&k->link, "%s", TOO_LONG);
     }
     for (size_t moved = 1; moved > 0 && u->moved < end && !k->link.failure[0] && !interrupt_is_pending();) {
-        moved = move_batch(m, k, u, end - u->moved);
+        moved = move_batch(m, k, u->queue, end - u->moved);
         u->moved += moved;
         expiry_note_moved(m, u->queue, u->moved);
         migration_progress(text_at(u->queue, "name"), u->moved, end);
@@ -278,9 +240,8 @@ static void report_queue(struct migration *m, const struct unloading *u)
         problem = "messages keep arriving in Warren, are held by consumers, or wait for a dead-letter target";
     }
     m->incomplete += problem != NULL;
-    const char *remark = u->is_converted ? CONVERTED : "";
     migration_report(m, "messages", u->queue, problem ? "incomplete" : "move", (int64_t)u->moved,
-                     problem ? problem : remark);
+                     problem ? problem : "");
 }
 
 void unload_all(struct migration *m)

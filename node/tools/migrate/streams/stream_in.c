@@ -46,7 +46,6 @@ uint64_t stream_in_count_removed(struct migration *m, json_t *stream, json_t *ex
 {
     const uint64_t first = count_or(extent, "first", 0);
     const int64_t max_age_ms = migration_remote_limits(m, stream).max_age_ms;
-    // Version 0.6.0 does not tell its time, so there no chunk counts as too old.
     const int64_t oldest_ms = max_age_ms < 0 ? 0 : number_or(extent, "time_ms", 0) - max_age_ms;
     const char *name = text_at(stream, "name");
     bool is_leader;

@@ -103,7 +103,6 @@ static void services_start(void)
         .store = {.clock = &stub_clock, .generation = 1, .open_logs_max = 1},
         .worker_of = services_worker_of,
         .node = services_node,
-        .cluster_level = services_cluster_level,
     });
     services.lanes = (struct queue_lanes){
         .net = &services.net, .budget = &services.budget, .node = 1, .receive = services_items};
