@@ -9,6 +9,7 @@
 #include "node/message/message.h"
 #include "node/base/minmax.h"
 #include "node/message/header.h"
+#include "node/message/message_cycle.h"
 #include "node/message/message_past.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
@@ -320,6 +321,19 @@ bool message_is_cycle(struct span annotations, struct span queue)
         }
         if (entry_has(&entry, "queue", queue)) {
             return true;
+        }
+    }
+    return false;
+}
+
+bool message_returns_from_limit(struct span annotations, struct span queue)
+{
+    struct table_reader deaths = deaths_of(annotations);
+    struct table_value entry;
+    for (bool is_latest = true; table_next(&deaths, NULL, &entry); is_latest = false) {
+        if (entry_has(&entry, "queue", queue)) {
+            return !is_latest &&
+                   entry_has(&entry, "reason", span_str(message_death_reason_name(MESSAGE_DELIVERY_LIMIT)));
         }
     }
     return false;

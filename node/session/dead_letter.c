@@ -6,8 +6,10 @@
 // anew for each attempt, with the same random numbers, so that an exchange that picks at random picks the
 // same.
 #include "node/session/dead_letter.h"
+#include "node/broker/queue_poison.h"
 #include "node/broker/routing/route.h"
 #include "node/broker/vhosts.h"
+#include "node/message/message_cycle.h"
 #include "node/session/publisher_parts.h"
 #include "node/session/reply.h"
 #include <stdlib.h>
@@ -232,6 +234,28 @@ static enum queue_reach reach_of(const struct forwarder *f, const struct broker_
     return rule == QUEUE_LETTER_AT_MOST_ONCE ? reach : QUEUE_AWAITED;
 }
 
+// How a letter comes to one of the queues on its route.
+enum arrival {
+    ARRIVES,
+    ARRIVES_DELAYED,
+    // The queue's default delivery limit has sent it round a retry loop. Nobody has asked for its loss, so
+    // the queue keeps it without delivering it again.
+    ARRIVES_AS_POISON,
+    CYCLES,
+};
+
+static enum arrival arrival_at(const struct forwarder *f, const struct stored_message *m,
+                               const struct broker_route *found, uint32_t position)
+{
+    const struct broker_queue *q = found->queues[position];
+    if (!message_is_cycle(m->annotations, q->name)) {
+        return q->is_delaying || position >= found->count - found->delaying ? ARRIVES_DELAYED : ARRIVES;
+    }
+    const bool is_kept = message_returns_from_limit(m->annotations, q->name) &&
+                         broker_queue_keeps_poison(f->service->config.broker, q);
+    return is_kept ? ARRIVES_AS_POISON : CYCLES;
+}
+
 uint64_t dead_letter_barrier(void *forwarder)
 {
     const struct forwarder *f = forwarder;
@@ -263,7 +287,7 @@ struct queue_routed dead_letter_route(void *forwarder, const struct stored_messa
     const struct broker_route found = route(f, &publication);
     struct queue_routed routed = {.targets = has_reply_address(m) || found.passage != PASSES_NOT};
     for (uint32_t i = 0; i < found.count; i++) {
-        if (message_is_cycle(m->annotations, found.queues[i]->name)) {
+        if (arrival_at(f, m, &found, i) == CYCLES) {
             routed.has_cycle = true;
         } else {
             routed.targets++;
@@ -332,7 +356,7 @@ static const struct queue_publish *delayed_of(struct attempt *a)
     return &a->delayed;
 }
 
-static void send_to(struct forwarder *f, struct attempt *a, const struct broker_queue *q, bool is_delaying)
+static void send_to(struct forwarder *f, struct attempt *a, const struct broker_queue *q, enum arrival how)
 {
     struct letter *l = a->letter;
     const uint64_t group = q->target->group;
@@ -350,7 +374,9 @@ static void send_to(struct forwarder *f, struct attempt *a, const struct broker_
         if (l->rule != QUEUE_LETTER_AT_MOST_ONCE && q->is_durable) {
             queue_session_set_patient(t->session);
         }
-        queue_session_publish(t->session, is_delaying ? delayed_of(a) : &a->plain.message);
+        struct queue_publish p = how == ARRIVES_DELAYED ? *delayed_of(a) : a->plain.message;
+        p.restored = how == ARRIVES_AS_POISON ? QUEUE_RESTORED_POISON : QUEUE_NOT_RESTORED;
+        queue_session_publish(t->session, &p);
         metrics_queue_flow(group, METRIC_PUBLISH, 1);
         buf_bytes(&t->letters, &l, sizeof(struct letter *));
         l->open++;
@@ -413,12 +439,12 @@ void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64
     }
     bool has_route = l->has_replied || l->has_relayed;
     for (uint32_t i = 0; i < found.count; i++) {
-        const struct broker_queue *q = found.queues[i];
-        if (message_is_cycle(m->annotations, q->name)) {
+        const enum arrival how = arrival_at(f, m, &found, i);
+        if (how == CYCLES) {
             l->has_cycle = true;
         } else {
             has_route = true;
-            send_to(f, &a, q, q->is_delaying || i >= found.count - found.delaying);
+            send_to(f, &a, found.queues[i], how);
         }
     }
     buf_deinit(&a.properties);

@@ -9,7 +9,7 @@ import pika
 import pytest
 
 import doctor
-from dead_letters import declare, publish, put_policy, take_all, wait_for_ready
+from dead_letters import counters, declare, publish, put_policy, take_all, wait_for_ready
 from http_api import Api, path
 from waiting import wait_until
 from warren import LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build
@@ -51,6 +51,34 @@ def kept_bodies(cluster, name):
 
 def findings(cluster):
     return [f for f in doctor.findings(cluster) if f["check"] == "dropped_messages"]
+
+
+def declare_retry_loop(channel, retry_kind, **arguments):
+    declare(channel, "work", dead_letter_exchange="", dead_letter_routing_key="retry", **arguments)
+    declare(channel, "retry", retry_kind, message_ttl=1, dead_letter_exchange="",
+            dead_letter_routing_key="work")
+
+
+@pytest.mark.parametrize("retry_kind", ["quorum", "classic"])
+def test_those_that_a_retry_queue_sends_back_are_kept(cluster, channel, retry_kind):
+    declare_retry_loop(channel, retry_kind)
+    poison(channel, "work", *BODIES)
+    await_counts(cluster, "work", kept_poison=3, ready=0)
+    assert (kept_bodies(cluster, "work"), counters(cluster, "n1", "retry")) == (BODIES, {})
+    cluster.ctl("n2", "replay", "work", "--reason", "dropped")
+    await_counts(cluster, "work", kept_poison=0, ready=3)
+    # After the replay, a rejection sends a message round the loop as before.
+    channel.basic_reject(channel.basic_get("work")[0].delivery_tag, requeue=False)
+    wait_until(lambda: counters(cluster, "n1", "retry", "dead_lettered") == {"expired": 4}, "the retry")
+    wait_for_ready(channel, "work", 3)
+    assert take_all(channel, "work") == BODIES[1:] + BODIES[:1]
+
+
+def test_a_retry_loop_drops_what_a_limit_of_the_user_has_removed(cluster, channel):
+    declare_retry_loop(channel, "quorum", delivery_limit=20)
+    poison(channel, "work", b"a")
+    wait_until(lambda: counters(cluster, "n1", "retry") == {"dead_letter_cycle": 1}, "the end of the cycle")
+    await_counts(cluster, "work", kept=0, ready=0)
 
 
 def test_a_replay_moves_them_once_and_doctor_is_then_content(cluster, channel):

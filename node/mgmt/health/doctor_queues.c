@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // doctor's rules for queues and streams. Queues with the same problem make one finding, which names the first
 // of them.
-#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/broker/nodes.h"
@@ -9,6 +8,7 @@
 #include "node/broker/placement/replicas.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/policies/mirrors.h"
+#include "node/broker/queue_poison.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/cluster/zones.h"
 #include "node/mgmt/fields.h"
@@ -337,18 +337,6 @@ static bool check_mirrors(struct examination *e, const struct broker_queue *q, c
     return asked.replicas > 0;
 }
 
-// The count of such a queue's drops outlasts the replay or the deletion of its poison messages.
-static bool keeps_poison(const struct doctor *d, const struct broker_queue *q)
-{
-    struct queue_settings settings;
-    struct queue_rules own;
-    broker_queue_settings(q, &settings);
-    broker_queue_rules(q, &own);
-    settings.rules = &own;
-    return queue_settings_have_default_limit(&settings) &&
-           feature_is_enabled(FEATURE_LASTING_KEPT, broker_level(d->request->mgmt->broker));
-}
-
 static void check_queue(void *ctx, const struct broker_queue *q)
 {
     struct examination *e = ctx;
@@ -394,7 +382,9 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     growth_add_queue(e->growth, e->vhost, q, &s);
     quota_check_add_queue(e->quotas, e->vhost, q, &s);
     note_if(e, POISON, q, s.values[STAT_POISON] > 0);
-    const bool has_met_limit = dropped[QUEUE_DROP_DELIVERY_LIMIT] > 0 && !keeps_poison(d, q);
+    // The count of drops outlasts the replay or the deletion of poison messages.
+    const bool has_met_limit =
+        dropped[QUEUE_DROP_DELIVERY_LIMIT] > 0 && !broker_queue_keeps_poison(d->request->mgmt->broker, q);
     const bool has_kept = s.values[STAT_KEPT] > s.values[STAT_POISON];
     note_if(e, DROPPING, q, (has_met_limit && !has_kept) || dropped[QUEUE_DROP_DEAD_LETTER_LOST] > 0);
     note_if(e, KEPT_AT_LIMIT, q, has_met_limit && has_kept);
