@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Changes of the queue's TTL, and the messages' own deadlines that they need (queue_fsm_ttl.h).
 #include "node/queue/fifo/queue_fsm_ttl.h"
+#include "node/base/decimal.h"
 #include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_word.h"
@@ -46,24 +47,36 @@ void queue_ttl_clear(struct queue_extra *extra)
     extra->own_deadlines = (struct queue_own_deadlines){0};
 }
 
-// A backup, a move and a standby's copy give the time that is left, which may be that of a queue's TTL.
-static bool has_own_expiration(const struct queue_command *c)
+// The time that the message's own expiration leaves it, or -1. A backup, a migration and a standby's copy
+// give only the time that is left, which is that of the queue's TTL if the expiration is longer.
+static int64_t own_ttl_ms(const struct queue_fsm *f, const struct queue_command *c)
 {
-    struct span expiration;
-    return c->enqueue.fixed.expiry_ms >= 0 && (c->enqueue.fixed.restored == QUEUE_NOT_RESTORED ||
-                                               message_find_expiration(c->enqueue.header, &expiration));
+    const struct queue_enqueue_wire *e = &c->enqueue.fixed;
+    if (e->expiry_ms < 0 || e->restored == QUEUE_NOT_RESTORED) {
+        return e->expiry_ms;
+    }
+    struct span text;
+    uint64_t whole_ms;
+    if (!message_find_expiration(c->enqueue.header, &text) ||
+        !decimal_parse_capped(text, QUEUE_TIME_MAX, &whole_ms)) {
+        return -1;
+    }
+    const int64_t passed_ms = f->settings.message_ttl_ms - e->expiry_ms;
+    const int64_t left_ms = (int64_t)whole_ms - (passed_ms > 0 ? passed_ms : 0);
+    return left_ms > e->expiry_ms ? left_ms : e->expiry_ms;
 }
 
 void queue_ttl_admit(struct queue_fsm *f, uint64_t index, const struct queue_command *c)
 {
-    const struct queue_enqueue_wire *e = &c->enqueue.fixed;
-    if (!f->settings.has_message_ttl || !has_own_expiration(c) ||
-        !feature_is_enabled(FEATURE_LONGER_TTLS, f->command_level)) {
+    const bool is_noted =
+        f->settings.has_message_ttl && feature_is_enabled(FEATURE_LONGER_TTLS, f->command_level);
+    const int64_t own_ms = is_noted ? own_ttl_ms(f, c) : -1;
+    if (own_ms < 0) {
         return;
     }
+    const struct queue_enqueue_wire *e = &c->enqueue.fixed;
     const uint64_t delay_ms = e->delay_ms > 0 ? (uint64_t)e->delay_ms + QUEUE_CLOCK_MARGIN_MS : 0;
-    const uint64_t ttl_ms =
-        min_u64(delay_ms, QUEUE_TIME_MAX) + min_u64((uint64_t)e->expiry_ms, QUEUE_TIME_MAX);
+    const uint64_t ttl_ms = min_u64(delay_ms, QUEUE_TIME_MAX) + min_u64((uint64_t)own_ms, QUEUE_TIME_MAX);
     note(f, index, queue_fsm_deadline(f, (int64_t)ttl_ms));
 }
 

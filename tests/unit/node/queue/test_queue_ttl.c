@@ -6,6 +6,7 @@
 #include "node/base/minmax.h"
 #include "node/queue/fifo/queue_fsm_ttl.h"
 #include "node/queue/fifo/queue_view.h"
+#include "proto/amqp09/content.h"
 #include "tests/unit/node/queue_kit.h"
 #include "tests/unit/suite.h"
 
@@ -134,10 +135,35 @@ START_TEST(a_log_of_the_level_before_keeps_its_deadlines)
 }
 END_TEST
 
+// Each message has half an hour left of the queue's TTL, or of its own expiration if that is shorter.
+START_TEST(a_restored_message_gains_time_up_to_its_own_expiration)
+{
+    static const struct {
+        const char *expiration;
+        int64_t left_ms;  // After the removal of the TTL.
+    } cases[] = {{"10800000", 5 * HOUR_MS / 2}, {"2700000", HOUR_MS / 2}};
+    struct buf header = {0};
+    content_properties_put(&header,
+                           &(struct content_properties){.flags = PROPERTY_EXPIRATION,
+                                                        .expiration = span_str(cases[_i].expiration)});
+    begin(CLUSTER_LEVEL_OWN);
+    change_ttl(HOUR_MS);
+    kit_enqueue(&k, kit_id(1, 1, 1),
+                (struct queue_publish){
+                    .header = buf_span(&header), .expiry_ms = HOUR_MS / 2, .restored = QUEUE_RESTORED});
+    ck_assert_int_eq(queue_fsm_due(&k.fsm), in(HOUR_MS / 2));
+    change_ttl(-1);
+    ck_assert_int_eq(queue_fsm_due(&k.fsm), in(cases[_i].left_ms));
+    buf_deinit(&header);
+    kit_deinit(&k);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("queue_ttl");
     tcase_add_loop_test(tests, deadlines_follow_the_model, 0, SEEDS);
     tcase_add_test(tests, a_log_of_the_level_before_keeps_its_deadlines);
+    tcase_add_loop_test(tests, a_restored_message_gains_time_up_to_its_own_expiration, 0, 2);
     return suite_run("queue_ttl", tests);
 }
