@@ -131,6 +131,41 @@ def test_what_the_default_delivery_limit_removes_is_kept_unless_a_target_takes_i
     assert cluster.queue_row("n1", name, "messages_kept")["messages_kept"] == int(target != "taking")
 
 
+def test_if_empty_refuses_while_a_silent_target_has_not_confirmed_a_letter(cluster, channel):
+    with cluster.connect("n3") as connection:
+        declare(connection.channel(), "silent-dead", "classic")
+    declare(channel, "silent", "classic", message_ttl=0, dead_letter_exchange="",
+            dead_letter_routing_key="silent-dead")
+    # The first letter opens the session with the target.
+    publish(channel, "silent", b"first")
+    wait_for_ready(channel, "silent-dead", 1)
+    cluster.do("pause", "n3")
+    try:
+        publish(channel, "silent", b"second")
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="not empty"):
+            channel.queue_delete("silent", if_empty=True)
+    finally:
+        cluster.do("resume", "n3")
+    wait_for_letters(cluster, "silent", 0)
+    cluster.ctl("n2", "delete_queue", "silent", "--if-empty")
+
+
+@pytest.mark.parametrize("waiting", ["dead-letter", "delayed"])
+def test_a_dry_run_knows_every_message_that_fails_if_empty(cluster, channel, waiting):
+    name = f"dry-{waiting}"
+    if waiting == "delayed":
+        declare(channel, name, delayed_retry_type="all", delayed_retry_min=3_600_000)
+    else:
+        declare(channel, name, dead_letter_exchange="absent", dead_letter_strategy="at-least-once")
+    publish(channel, name, b"m")
+    method = channel.basic_get(name)[0]
+    channel.basic_reject(method.delivery_tag, requeue=waiting == "delayed")
+    wait_until(lambda: listed(cluster, "n2", name).get("messages_unacknowledged") == 0, "the rejection")
+    command = ("n2", "delete_queue", name, "--if-empty")
+    assert "would fail" in cluster.ctl(*command, "--dry-run").stderr
+    assert "not empty" in cluster.ctl(*command, check=False).stderr
+
+
 @pytest.mark.long
 def test_a_killed_leader_loses_no_letter_at_default_settings(cluster):
     with cluster.connect("n2") as connection:

@@ -5,6 +5,7 @@
 // The leader proposes the conditions, and no publish or new consumer until they have been applied. If they
 // held, the queue is deleted for good: it ends every session as a missing queue would. Only its record is
 // left. The deleting node removes that, or else the leader does as soon as there is a majority.
+#include "node/base/feature.h"
 #include "node/queue/fifo/standby/queue_fsm_passive.h"
 #include "node/queue/leader/queue_leader.h"
 
@@ -58,6 +59,28 @@ static void propose(struct queue_replica *r, uint8_t conditions)
     queue_delete_tell_all_held(r);
 }
 
+static bool promises_letters(const struct queue_replica *r, const struct queue_settings *s)
+{
+    return s->dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE ||
+           (queue_settings_await_targets(s) && !r->is_volatile &&
+            feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, queue_service_level(r->service)));
+}
+
+// Whether dead letters wait that are not at-most-once.
+static bool has_promised_letters(const struct queue_replica *r)
+{
+    const struct queue_fsm *f = queue_replica_state(r);
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    uint64_t current = queue_fsm_dead_count(f);
+    for (uint32_t i = 0; i < extra->formers_count; i++) {
+        if (promises_letters(r, &extra->formers[i].settings)) {
+            return true;
+        }
+        current -= extra->formers[i].count;
+    }
+    return current > 0 && promises_letters(r, &f->settings);
+}
+
 enum rc queue_delete_ask(struct queue_replica *r, uint8_t conditions, struct queue_info *info)
 {
     if (queue_fsm_role(queue_replica_state(r)) == QUEUE_COPY) {
@@ -74,8 +97,9 @@ enum rc queue_delete_ask(struct queue_replica *r, uint8_t conditions, struct que
     if (is_deciding(r)) {
         return RC_BUSY;
     }
-    // After a deletion they would depend on this node's memory. The asker judges by the same counts.
-    if ((conditions & QUEUE_IF_EMPTY) && queue_forward_is_held_up(r)) {
+    // After a deletion they would depend on this node's memory. The asker judges by the same counts, and asks
+    // again while they are leaving.
+    if ((conditions & QUEUE_IF_EMPTY) && has_promised_letters(r)) {
         info->delayed += info->dead_letters;
     }
     if (queue_failed_condition(conditions, info) != 0) {

@@ -24,7 +24,6 @@ enum {
         2000 * QUEUE_NS_PER_MS,  // The sessions with the targets stay open this long after the last letter.
 };
 #define WARN_INTERVAL_NS 60000000000ull
-#define OVERDUE_NS 5000000000ull  // As long as a deletion waits for dead letters.
 static const char *const TARGET_IS_DOWN = "the node of a target is down";
 
 static void set_bytes(struct queue_forwarding *w, struct flight *flight, uint64_t bytes)
@@ -52,21 +51,6 @@ struct letter_holdup queue_letter_holdup(struct queue_service *q, uint64_t group
     }
     return (struct letter_holdup){(queue_service_now(q) - oldest->made_at) / QUEUE_NS_PER_MS,
                                   oldest->has_no_route};
-}
-
-bool queue_forward_is_held_up(const struct queue_replica *r)
-{
-    const struct queue_forwarding *w = queue_forwarding_of(r);
-    uint32_t pos = 0;
-    for (const struct flight *flight; w && (flight = map_next(&w->flights, &pos, NULL, NULL)) != NULL;) {
-        const bool is_overdue =
-            flight->state == FLIGHT_SENT && queue_service_now(r->service) - flight->made_at >= OVERDUE_NS;
-        if (flight->rule != QUEUE_LETTER_AT_MOST_ONCE &&
-            (is_overdue || flight->awaits_target || flight->state == FLIGHT_FAILED)) {
-            return true;
-        }
-    }
-    return false;
 }
 
 // ---- outcomes ----

@@ -175,9 +175,6 @@ uint64_t queue_forward_turn(struct queue_replica *r, uint64_t now);
 // Appends the dead letters that have no route to a QUEUE_COMMAND_PURGE, if there are any.
 void queue_forward_extend_purge(const struct queue_replica *r, struct buf *command);
 
-// Whether dead letters wait that the queue has promised to keep, and cannot go on for now.
-bool queue_forward_is_held_up(const struct queue_replica *r);
-
 // queue_forward_end.c: dead letters when the lead, the queue or the node ends.
 bool queue_forward_defers_transfer(struct queue_replica *r, uint32_t node);  // As fsm_ops.defers_transfer.
 bool queue_forward_has_settled(

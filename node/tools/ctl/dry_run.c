@@ -168,6 +168,13 @@ static bool keeps_messages(const struct run *r)
     return keeps;
 }
 
+// The messages beside the ready ones for which a queue is not empty.
+static json_int_t unready_count(const struct run *r)
+{
+    return kept_count(r, "messages_delayed", false) + kept_count(r, "messages_dlx", false) +
+           kept_count(r, "messages_kept_poison", false);
+}
+
 static void count_queue(struct run *r)
 {
     json_t *answer =
@@ -188,8 +195,7 @@ static void count_queue(struct run *r)
         add(r, "messages", messages);
         add_kept(r, false);
         add(r, "consumers", consumers);
-        if ((command_has_flag(r->command, "if-empty") &&
-             ready + kept_count(r, "messages_kept_poison", false) > 0) ||
+        if ((command_has_flag(r->command, "if-empty") && ready + unready_count(r) > 0) ||
             (command_has_flag(r->command, "if-unused") && consumers > 0)) {
             r->warning = json_string("a real run would fail: the queue is not empty, or is in use");
         }
