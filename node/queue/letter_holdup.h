@@ -6,7 +6,13 @@
 // Of the oldest dead letter that the leader works on. All zeros if there is none, or the queue is not led
 // here.
 struct letter_holdup {
-    uint64_t wait_ms;   // Since this leader first tried to forward it.
-    bool has_no_route;  // So it was at the last attempt.
+    uint64_t wait_ms;  // Since this leader first tried to forward it.
+    uint64_t flags;    // The figure LETTER_HAS_NO_ROUTE, which is named for the first of them.
+};
+enum {
+    LETTER_HAS_NO_ROUTE = 1,  // So it was at the last attempt.
+    // It died under the queue's present settings, and so did all later ones. 0.8.0 knows only the first flag,
+    // so this one is set from level 10 on.
+    LETTER_HAS_PRESENT_SETTINGS = 2,
 };
 struct letter_holdup queue_letter_holdup(struct queue_service *q, uint64_t group);

@@ -14,6 +14,7 @@ from warren import Cluster
 KINDS = ["quorum", "classic"]
 DAY_MS = 24 * 3600 * 1000
 TO_DEAD = {"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}
+AT_LEAST_ONCE = {"dead-letter-strategy": "at-least-once"}
 
 
 @pytest.fixture(scope="module")
@@ -215,6 +216,39 @@ def test_clearing_a_ttl_with_its_dead_letter_exchange_needs_no_flag(cluster):
     set_policy(cluster, "p", TO_DEAD | {"message-ttl": DAY_MS})
     fill(cluster, 5)
     cluster.ctl("n2", "clear_policy", "p")
+
+
+def fill_with_waiting_letters(cluster, kind, definition):
+    """The target is on n3, which is stopped. The caller starts it again."""
+    cluster.declare("n3", "dead", {"x-queue-type": "classic"})
+    cluster.do("stop", "n3")
+    set_policy(cluster, "p", definition | {"message-ttl": 0})
+    fill(cluster, 40, kind)
+    wait_until(lambda: figure(cluster, "messages_dlx") == 40)
+
+
+@pytest.mark.parametrize("kind, strategy", [("quorum", AT_LEAST_ONCE), ("classic", {})])
+def test_dead_letters_that_only_wait_for_their_target_need_no_flag(cluster, kind, strategy):
+    try:
+        fill_with_waiting_letters(cluster, kind, TO_DEAD | strategy)
+        for stricter in {"max-length": 1}, {"expires": DAY_MS}, {"dead-letter-strategy": "at-most-once"}:
+            assert backlog_rows(cluster, "set_policy", "p", "^q$", json.dumps(TO_DEAD | stricter)) == []
+        cluster.ctl("n2", "clear_policy", "p")
+    finally:
+        start(cluster, "n3")
+    wait_until(lambda: figure(cluster, name="dead") == 40)
+
+
+def test_dead_letters_without_a_route_of_their_own_need_the_flag(cluster):
+    try:
+        fill_with_waiting_letters(cluster, "quorum", {"dead-letter-exchange": "typo"} | AT_LEAST_ONCE)
+        assert "up to 40 of its messages are dropped" in refusal(cluster, "clear_policy", "p")
+        # They now wait for the target of the repaired policy, and would go with that policy.
+        set_policy(cluster, "p", TO_DEAD | AT_LEAST_ONCE)
+        assert "up to 40 of its messages are dropped" in refusal(cluster, "clear_policy", "p")
+    finally:
+        start(cluster, "n3")
+    wait_until(lambda: figure(cluster, name="dead") == 40)
 
 
 def test_a_limit_with_a_mistyped_exchange_promises_no_dead_letters(cluster):

@@ -5,9 +5,9 @@
 #include "node/mgmt/definitions/queue_loss.h"
 #include "node/base/escape.h"
 #include "node/base/feature.h"
-#include "node/base/minmax.h"
 #include "node/broker/queue_update.h"
 #include "node/broker/routing/route.h"
+#include "node/queue/letter_holdup.h"
 
 // For how long a queue holds on to a dead letter, from the weakest to the strongest.
 enum holding { HOLDS_NOTHING, HOLDS_UNTIL_SENT, HOLDS_WHILE_TARGET_IS_DOWN, HOLDS_UNTIL_DELIVERED };
@@ -27,6 +27,7 @@ struct comparison {
     uint32_t level;
     struct side before, after;
     const uint64_t *figures;  // May be NULL.
+    uint64_t backlog;         // The messages that are not dead letters.
     bool has_reach;           // `reach` has been worked out.
     enum reach reach;
     bool is_by_failures;  // A delivery limit removes some.
@@ -165,7 +166,7 @@ static void remove_up_to_all(struct comparison *c)
 {
     c->loss.removes = true;
     c->loss.is_counted = c->loss.is_exact = false;
-    c->loss.messages = c->loss.total;
+    c->loss.messages = c->backlog;
 }
 
 // Unacknowledged messages count against a length limit, because they return when their worker stops.
@@ -183,7 +184,7 @@ static void check_length(struct comparison *c)
         return;
     }
     const uint64_t *f = c->figures;
-    const uint64_t waiting = f ? queue_backlog_of(f).messages : 0;
+    const uint64_t waiting = c->backlog;
     if (!f || queue_limit_is_exceeded(after->max_bytes, f[STAT_READY_BYTES] + f[STAT_UNACKED_BYTES])) {
         remove_up_to_all(c);
     } else if (queue_limit_is_exceeded(after->max_length, waiting)) {
@@ -252,7 +253,7 @@ static bool makes_dead_letters(const struct comparison *c)
     const bool has_deadlines = !c->figures || !c->figures[STAT_LACKS_DEADLINES];
     const bool lifts_ttl = before->ttl_ms >= 0 && feature_is_enabled(FEATURE_LONGER_TTLS, c->level);
     const bool keeps_deadlines = lifts_ttl ? may_have(c, STAT_OWN_DEADLINES) : has_deadlines;
-    return after->ttl_ms >= 0 || keeps_deadlines || may_have(c, STAT_DEAD_LETTERS) ||
+    return after->ttl_ms >= 0 || keeps_deadlines ||
            (after->drops_head && (after->max_length >= 0 || after->max_bytes >= 0)) ||
            (!has_default_limit(&c->after) && is_at_delivery_limit(c));
 }
@@ -266,7 +267,7 @@ static void check_dead_letters(struct comparison *c)
         if (makes_dead_letters(c)) {
             remove_up_to_all(c);
         } else if (!c->loss.removes) {
-            c->loss.messages = c->loss.total;
+            c->loss.messages = c->backlog;
         }
     }
     if (after == HOLDS_NOTHING || after >= before) {
@@ -275,11 +276,34 @@ static void check_dead_letters(struct comparison *c)
     buf_printf(remark(c), after == HOLDS_UNTIL_SENT
                               ? "Dead letters are then dropped if their target is down or full."
                               : "Dead letters are then dropped if they have no route or a full target.");
-    if (may_have(c, STAT_DEAD_LETTERS)) {
-        const uint64_t waiting = c->figures ? c->figures[STAT_DEAD_LETTERS] : 0;
-        c->loss.removes = c->loss.exposes_dead_letters = true;
-        c->loss.is_counted = c->loss.is_exact = false;
-        c->loss.messages = min_u64(c->loss.messages + waiting, c->loss.total);
+}
+
+// A dead letter that waits keeps the route and the strategy under which it died. Only one that has no route
+// follows the new settings. The route is known only for those that died under the present settings.
+static bool may_have_unrouted_letters(const struct comparison *c)
+{
+    const uint64_t flags = c->figures ? c->figures[STAT_LETTER_HAS_NO_ROUTE] : 0;
+    if ((flags & LETTER_HAS_NO_ROUTE) || !(flags & LETTER_HAS_PRESENT_SETTINGS)) {
+        return true;
+    }
+    return c->before.holding == HOLDS_UNTIL_DELIVERED &&
+           find_reach(c->change, &c->before.settings) != REACHES_A_QUEUE;
+}
+
+static void check_waiting_letters(struct comparison *c)
+{
+    const enum holding before = c->before.holding, after = c->after.holding;
+    if (before <= HOLDS_UNTIL_SENT || (after >= before && !changes_route(c)) ||
+        (after != HOLDS_UNTIL_SENT && !can_drop_dead_letters(c)) || !may_have_unrouted_letters(c)) {
+        return;
+    }
+    const uint64_t waiting = c->figures ? c->figures[STAT_DEAD_LETTERS] : 0;
+    c->loss.messages += waiting;
+    c->loss.removes = c->loss.exposes_dead_letters = true;
+    c->loss.is_counted = c->loss.is_exact = false;
+    if (c->figures) {
+        buf_printf(remark(c), "That counts its %llu waiting dead letters, which may have no route.",
+                   (unsigned long long)waiting);
     }
 }
 
@@ -377,19 +401,24 @@ struct queue_loss queue_loss_of(const struct queue_change *change, const uint64_
 {
     const struct queue_change now = queue_change_none(change->broker, change->vhost, change->queue);
     struct comparison c = {.change = change, .level = broker_level(change->broker), .figures = figures};
+    c.backlog = figures ? queue_backlog_of(figures).messages : 0;
     side_init(&c.before, &now, c.level);
     side_init(&c.after, change, c.level);
-    c.loss = (struct queue_loss){
-        .before = queue_limits_of(change->queue->type, &c.before.settings),
-        .after = queue_limits_of(change->queue->type, &c.after.settings),
-        .stops_keeping = c.before.keeps && !c.after.keeps,
-        .is_known = figures != NULL,
-        .total = figures ? queue_backlog_of(figures).messages + figures[STAT_DEAD_LETTERS] : 0};
-    if (!figures || c.loss.total > 0) {
+    c.loss = (struct queue_loss){.before = queue_limits_of(change->queue->type, &c.before.settings),
+                                 .after = queue_limits_of(change->queue->type, &c.after.settings),
+                                 .stops_keeping = c.before.keeps && !c.after.keeps,
+                                 .is_known = figures != NULL,
+                                 .total = figures ? c.backlog + figures[STAT_DEAD_LETTERS] : 0};
+    if (!figures || c.backlog > 0) {
         check_length(&c);
         check_times(&c);
         check_delivery_limit(&c);
         check_dead_letters(&c);
+    }
+    if (may_have(&c, STAT_DEAD_LETTERS)) {
+        check_waiting_letters(&c);
+    }
+    if (!figures || c.loss.total > 0) {
         describe_route(&c);
         c.loss.fate = c.loss.removes ? fate_of(&c) : QUEUE_FATE_DROPPED;
     }

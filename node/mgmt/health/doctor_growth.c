@@ -15,6 +15,7 @@
 #include "node/mgmt/health/local_clients.h"
 #include "node/mgmt/health/ranking.h"
 #include "node/mgmt/walk.h"
+#include "node/queue/letter_holdup.h"
 #include <stdlib.h>
 
 enum {
@@ -210,7 +211,7 @@ static void check_dead_letters(struct growth *g, struct span vhost, const struct
     if (is_missing) {
         buf_printf(&text, " does not exist.");
         advice = "declare that exchange and bind a queue to it, or correct its name in the policy, and see";
-    } else if (values[STAT_LETTER_HAS_NO_ROUTE]) {
+    } else if (values[STAT_LETTER_HAS_NO_ROUTE] & LETTER_HAS_NO_ROUTE) {
         buf_printf(&text, " has no route for them.");
         advice = "bind a queue to that exchange for their routing key, and see";
     } else {

@@ -41,15 +41,15 @@ struct local_stats {
 // These go into a record of their own, because they are among the figures_of_nodes.
 static void add_backlog(struct local_stats *l, uint64_t group, const struct queue_info *info)
 {
-    if (l->window_tick == 0 || info->ready + info->dead_letters == 0) {
+    if (info->dead_letters == 0 && (l->window_tick == 0 || info->ready == 0)) {
         return;
     }
     const struct letter_holdup holdup = queue_letter_holdup(l->queues, group);
     uint64_t values[QUEUE_STATS] = {[STAT_READY_BEFORE] = info->ready,
                                     [STAT_LETTER_WAIT_MS] = holdup.wait_ms,
-                                    [STAT_LETTER_HAS_NO_ROUTE] = holdup.has_no_route};
+                                    [STAT_LETTER_HAS_NO_ROUTE] = holdup.flags};
     const struct history_queue *q = history_queue_find(group);
-    if (q) {
+    if (q && l->window_tick != 0) {
         struct series_cursor past;
         series_cursor_open(&past, &q->series, q->values, HISTORY_QUEUE_FIELDS);
         values[STAT_READY_BEFORE] = series_cursor_at(&past, l->window_tick)[HISTORY_READY];

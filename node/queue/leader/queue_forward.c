@@ -49,8 +49,12 @@ struct letter_holdup queue_letter_holdup(struct queue_service *q, uint64_t group
     if (!oldest) {
         return (struct letter_holdup){0};
     }
-    return (struct letter_holdup){(queue_service_now(q) - oldest->made_at) / QUEUE_NS_PER_MS,
-                                  oldest->has_no_route};
+    const struct queue_fsm *f = queue_replica_state(r);
+    const bool has_present_settings = feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, queue_service_level(q)) &&
+                                      queue_fsm_dead_settings(f, 0) == &f->settings;
+    return (struct letter_holdup){.wait_ms = (queue_service_now(q) - oldest->made_at) / QUEUE_NS_PER_MS,
+                                  .flags = (oldest->has_no_route ? LETTER_HAS_NO_ROUTE : 0u) |
+                                           (has_present_settings ? LETTER_HAS_PRESENT_SETTINGS : 0u)};
 }
 
 // ---- outcomes ----
