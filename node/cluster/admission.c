@@ -242,13 +242,14 @@ static bool is_lost_disk_needed(struct cluster *n, const struct join_request *q,
     const uint64_t disk = join_disk_id(known->store_id);
     const bool is_given_up = q->given_up_disk == JOIN_ANY_DISK || (disk != 0 && q->given_up_disk == disk);
     if (is_given_up) {
-        log_warning("the disk of node %s is given up on request, with the only copy of %s", q->name, names);
+        log_warning("the disk of node %s is given up on request, with what only it had of %s", q->name,
+                    names);
     } else {
         char text[PEER_TEXT_MAX + 1];
         snprintf(text, sizeof(text),
-                 "this node's data directory is empty, and its former one has the only copy of %s. Mount that "
-                 "volume and restart the node. Only if it is lost for good, give up those messages: set "
-                 "warren.give_up_lost_disk = %016" PRIx64 " and restart the node",
+                 "this node's data directory is empty, and its former one may have the only copy of messages "
+                 "in %s. Mount that volume and restart the node. Only if it is lost for good, give up those "
+                 "messages: set warren.give_up_lost_disk = %016" PRIx64 " and restart the node",
                  names, disk);
         refuse(n, q, JOIN_DISK_NEEDED, text, NULL);
     }

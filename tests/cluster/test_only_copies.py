@@ -8,7 +8,8 @@ import pytest
 
 from doctor import await_finding, problems
 from mqtt_raw import Mqtt
-from reshaping import CLASSIC, QUORUM, at, await_members, forget, give_up_disk, publish, read
+from reshaping import (CLASSIC, QUORUM, STREAM_OF_THREE, at, await_members, declare_on, forget, give_up_disk,
+                       publish, read, replace)
 from waiting import wait_until
 from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
@@ -111,6 +112,26 @@ def test_a_node_without_its_volume_waits_and_its_real_disk_is_accepted_afterward
     start(cluster, "n3")
     assert_nothing_is_lost(cluster)
     wait_until(lambda: {row["check"] for row in problems(cluster)} == {"few_replicas"}, "a whole cluster")
+
+
+def test_the_second_of_two_nodes_without_volumes_waits_if_they_are_the_majority_of_a_queue():
+    queues = {"quorum": QUORUM, "stream": STREAM_OF_THREE}
+    with Cluster(5) as cluster:
+        for name, arguments in queues.items():
+            declare_on(cluster, name, arguments, ["n2", "n1", "n3"])
+        cluster.do("stop", "n1")
+        for name in queues:
+            publish(cluster, "n2", name, ["kept"])
+        unmount(cluster, "n3")
+        cluster.do("stop", "n2")
+        start(cluster, "n1")
+        replace(cluster, "n2")
+        assert_names_only(start_and_await_refusal(cluster, "n3"), queues)
+
+        mount(cluster, "n3")
+        start(cluster, "n3")
+        for name in queues:
+            assert read(cluster, "n1", name, "kept", name == "stream") == ["kept"]
 
 
 def test_the_setting_gives_up_only_the_disk_that_it_names(cluster):

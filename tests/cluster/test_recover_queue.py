@@ -13,6 +13,7 @@ from reshaping import (
     await_members,
     declare_on,
     forget,
+    give_up_disk,
     members,
     publish,
     read,
@@ -27,6 +28,13 @@ BOTH = pytest.mark.parametrize("arguments", [QUORUM, STREAM_OF_THREE], ids=["quo
 
 def texts(numbers):
     return [str(n) for n in numbers]
+
+
+def replace_majority(c, *nodes):
+    """The last of these disks may have messages that no other has, so it must be given up."""
+    replace(c, *nodes[:-1])
+    c.do("wipe", nodes[-1])
+    give_up_disk(c, nodes[-1])
 
 
 def lose_majority_with_n1_behind(c, arguments):
@@ -57,7 +65,7 @@ def test_a_quorum_queue_comes_back_from_its_last_replica():
         early = c.ctl("n4", "recover_queue", "q", check=False)
         assert early.returncode == 69
         assert f"{at('n3')} could still return" in early.stderr
-        replace(c, "n3")
+        replace_majority(c, "n3")
         assert "recover_queue" in await_finding(c, "queue_needs_recovery", "n4")["command"]
 
         assert f"from the replica on {at('n1')}" in c.ctl("n4", "recover_queue", "q", "--dry-run").stdout
@@ -77,7 +85,7 @@ def test_a_quorum_queue_comes_back_from_its_last_replica():
 def test_a_stream_whose_survivor_is_behind_waits_for_the_command():
     with Cluster(5) as c:
         lose_majority_with_n1_behind(c, STREAM_OF_THREE)
-        replace(c, "n2", "n3")
+        replace_majority(c, "n2", "n3")
         wait_until(lambda: c.leader("n4", "q") or "recover_queue" in c.do("logs", "n1").stdout, "a verdict")
         assert not c.leader("n4", "q")
         assert "recover_queue" in c.ctl("n4", "restart_stream", "q", check=False).stderr
@@ -126,7 +134,7 @@ def test_the_most_complete_of_several_survivors_is_chosen(arguments):
         for node in ("n1", "n2"):
             c.do("start", node)
         c.do("await", "n1")
-        replace(c, "n3", "n4", "n5")
+        replace_majority(c, "n3", "n4", "n5")
         assert c.json("n6", "recover_queue", "q")["survivor"] == at("n2")
         await_members(c, "q", {"n1", "n2", "n3", "n4", "n5"})
         assert read(c, "n1", "q", 99, arguments is not QUORUM) == texts(range(100))

@@ -5,19 +5,24 @@
 
 bool broker_queue_is_only_on(struct broker *b, const struct broker_queue *q, uint32_t node_id)
 {
-    // A replica that does not vote can lack confirmed messages.
-    const unsigned incomplete = q->joining | q->filling | q->non_voters | q->lost;
-    bool is_there = false;
+    const unsigned without_vote = q->joining | q->filling | q->non_voters;
+    bool is_there = false, votes_there = false;
+    uint32_t voters = 0, remaining = 0;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         const struct member *m = &q->target->members[i];
         if (q->vacant >> i & 1) {
             continue;
         }
+        // A replica that does not vote can lack confirmed messages.
+        const bool votes = m->is_voter && !(without_vote >> i & 1);
+        voters += votes;
         if (m->node_id == node_id) {
             is_there = true;
-        } else if (m->is_voter && !(incomplete >> i & 1) && broker_node_by_id(b, m->node_id)) {
-            return false;
+            votes_there = votes;
+        } else {
+            remaining += votes && !(q->lost >> i & 1) && broker_node_by_id(b, m->node_id);
         }
     }
-    return is_there && q->is_durable;
+    // Any majority can confirm a message. So if a majority is gone, the remaining voters may all lack it.
+    return is_there && q->is_durable && (remaining == 0 || (votes_there && 2 * remaining < voters));
 }

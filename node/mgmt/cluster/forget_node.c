@@ -106,9 +106,9 @@ static void refuse_loss(struct forgetting *f)
     } else {
         buf_printf(
             &text,
-            "node %s has the only copy of these durable queues, so nothing was changed. Start it and "
-            "run `warrenctl decommission %s`, which moves them. If it is gone for good, delete them, or "
-            "give up their messages with --force:",
+            "node %s may have the only copy of messages in these durable queues, so nothing was changed. "
+            "Start it and run `warrenctl decommission %s`, which moves them. If it is gone for good, delete "
+            "the queues, or give up those messages with --force:",
             node, node);
         queue_names_put(&f->only_copies, &text);
     }
@@ -146,10 +146,9 @@ static const struct mgmt_op ops[] = {
      .usage = "NODE [--force]",
      .help =
          "Removes a node that is down from the cluster and from all its queues. Without --force, it refuses "
-         "if "
-         "the node has the only copy of a durable queue, or if a replicated queue would lose its majority. "
-         "With it, the classic queues that lived only there are deleted, and a queue without a majority "
-         "needs recover_queue. The command names all such queues.",
+         "if the node has the only copy of a durable queue, or if a replicated queue would lose its "
+         "majority. With it, the classic queues that lived only there are deleted, and a queue without a "
+         "majority needs recover_queue. The command names all such queues.",
      .flags = MGMT_CHANGES,
      .timeout_s = 600},
 };

@@ -117,8 +117,8 @@ static void answer(void *ctx)
         v->token.given_up_disk = v->member_disk;
         buf_printf(
             &warning,
-            "the disk of %s has the only copy of these queues. An empty node that joins with this token "
-            "gives up their messages:",
+            "the disk of %s may have the only copy of messages in these queues. An empty node that joins "
+            "with this token gives them up:",
             v->token.replaced_node);
         queue_names_put(&v->only_copies, &warning);
     }

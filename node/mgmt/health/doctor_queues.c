@@ -73,7 +73,7 @@ static const struct rule {
               .verb = "delete_queue"},
     [BLOCKS_REPLACEMENT] =
         {SEVERITY_CRITICAL, CHECK_QUEUE_BLOCKS_REPLACEMENT,
-         "Unavailable, because the only replica is on a node that waits to be replaced",
+         "Unavailable, because a node whose replica is needed waits to be replaced",
          "if that node has started without its volume, mount it and restart the node. A "
          "damaged node may still have the messages, so stop it and copy its data directory. "
          "Then see \"Replace a dead host\" or \"A disk failed, or a file is damaged\" in the "
