@@ -462,8 +462,7 @@ static void check_waiting(struct growth *g, json_t *row)
                " is unavailable because a node was stopped. It blocks %llu %s, whose "
                "acknowledgements wait too.",
                (unsigned long long)count, count == 1 ? "connection" : "connections");
-    describe(item, &text, "start the stopped node, or delete the queue, and see",
-             "list_queues name state members");
+    describe(item, &text, "start the stopped node, and see", "list_queues name state members");
 }
 
 // ---- Unroutable messages ----
