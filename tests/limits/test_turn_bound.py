@@ -220,7 +220,8 @@ LAST_COMMANDS = """
 """
 # Verbs that are run in another way, or not at all.
 ELSEWHERE = {
-    "are sent with the large file": "import_definitions restore_definitions plan_import backup_definitions",
+    "are sent with the large file": "import_definitions restore_definitions plan_import backup_definitions "
+                                    "backup_cut",
     "do not ask a worker": "help version hash_password completion autocomplete wait log_tail force_boot "
                            "check_port_connectivity log_tail_stream force_standalone_khepri_boot",
     "are sent for a dry run": "plan_rebalance plan_grow plan_grow_to_count plan_shrink plan_replay",
@@ -318,6 +319,8 @@ class Tour:
             self.check(verb)
         saved = self.ask("n1", "backup_definitions", node=self.node, format=2)["object"]
         self.check("backup_definitions")
+        self.ask("n1", "backup_cut", node=self.node, format=6)
+        self.check("backup_cut")
         assert [len(saved[key]) for key in ("queues", "bindings")] == [
             len(definitions[key]) for key in ("queues", "bindings")]
 

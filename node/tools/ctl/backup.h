@@ -22,6 +22,7 @@ struct backup_totals {
 // "vhost" and "name".
 json_t *backup_request(const struct target *t, const char *verb, json_t *queue);
 json_t *backup_ask(struct target *t, json_t *request);  // Takes the request.
+json_t *backup_ask_definitions(struct target *t);       // A node before the previous release is refused.
 // Gives an error answer that names the number which the node's answer has lacked, or NULL if it had all.
 json_t *required_error(const struct required *r);
 bool backup_is_not_found(json_t *answer);

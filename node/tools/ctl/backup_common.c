@@ -2,6 +2,7 @@
 // What `warrenctl backup` and `warrenctl restore` share: requests, the choice of a vhost, and what they
 // print.
 #include "node/base/escape.h"
+#include "node/base/version.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/fields.h"
 #include "node/tools/ctl/backup.h"
@@ -222,4 +223,20 @@ json_t *restore_index(json_t *entries)
         restore_put(index, json_array_get(entries, i), json_incref(json_array_get(entries, i)));
     }
     return index;
+}
+
+// An older node runs on after a new package is installed, and no handshake refuses it on its own host.
+json_t *backup_ask_definitions(struct target *t)
+{
+    json_t *answer = backup_ask(t, backup_request(t, "backup_definitions", NULL));
+    const char *version = text_at(json_object_get(answer, "object"), "product_version");
+    if (!answer_is_ok(answer) || strverscmp(version, WARREN_PREVIOUS_VERSION) >= 0) {
+        return answer;
+    }
+    json_t *error =
+        cli_error(EXIT_UNAVAILABLE,
+                  "the node runs Warren %s, which cannot use this program's backups. Use the warrenctl of %s",
+                  version, version);
+    json_decref(answer);
+    return error;
 }

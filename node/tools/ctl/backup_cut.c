@@ -4,12 +4,10 @@
 // The stored offsets of streams must be from before that moment, and everything else from after it. So the
 // offsets are read first, then the nodes make the cut (node/queue/queue_cut.h), and then the definitions are
 // read again, since a message may have moved to a queue that was declared in between.
-#include "node/base/version.h"
 #include "node/mgmt/fields.h"
 #include "node/queue/queue_export.h"
 #include "node/tools/ctl/backup.h"
 #include <stdlib.h>
-#include <string.h>
 
 bool backup_has_driver(json_t *queue)
 {
@@ -38,27 +36,10 @@ json_t *backup_read_batch(struct target *t, json_t *queue, json_t *cursor, json_
     return backup_ask(t, backup_batch_request(t, queue, cursor, token));
 }
 
-// An older node runs on after a new package is installed, and no handshake refuses it on its own host.
-static json_t *check_release(const json_t *definitions)
-{
-    const char *version = text_at(definitions, "product_version");
-    if (strverscmp(version, WARREN_PREVIOUS_VERSION) >= 0) {
-        return NULL;
-    }
-    return cli_error(EXIT_UNAVAILABLE,
-                     "the node runs Warren %s, which could not restore a backup of this program. Take the "
-                     "backup with the warrenctl of %s",
-                     version, version);
-}
-
 static json_t *ask_definitions(struct target *t)
 {
-    json_t *answer = backup_ask(t, backup_request(t, "backup_definitions", NULL));
-    if (!answer_is_ok(answer)) {
-        return answer;
-    }
-    json_t *definitions = json_object_get(answer, "object"), *error = check_release(definitions);
-    error = error ? error : backup_select_vhost(t, definitions);
+    json_t *answer = backup_ask_definitions(t);
+    json_t *error = answer_is_ok(answer) ? backup_select_vhost(t, json_object_get(answer, "object")) : NULL;
     if (error) {
         json_decref(answer);
         return error;

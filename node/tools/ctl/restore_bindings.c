@@ -194,7 +194,7 @@ static bool release(struct target *t, json_t *hold)
 
 json_t *restore_release_holds(struct restore_plan *p, struct buf *warning)
 {
-    json_t *answer = backup_ask(p->target, backup_request(p->target, "backup_definitions", NULL));
+    json_t *answer = backup_ask_definitions(p->target);
     if (!answer_is_ok(answer)) {
         return answer;
     }

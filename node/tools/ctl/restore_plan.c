@@ -372,8 +372,7 @@ static json_t *check_poison(const struct restore_plan *p, json_int_t format)
 
 json_t *restore_plan_make(struct restore_plan *p, json_t *definitions)
 {
-    json_t *answer = backup_ask(p->target, backup_request(p->target, "backup_definitions", NULL)),
-           *error = NULL;
+    json_t *answer = backup_ask_definitions(p->target), *error = NULL;
     if (!answer_is_ok(answer)) {
         return answer;
     }
