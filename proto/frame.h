@@ -22,7 +22,7 @@ enum frame_type {
     FRAME_META_REPLY = 9,
     FRAME_ADMIN = 10,     // warrenctl on another node's behalf.
     FRAME_ADMIN_REPLY = 11,
-    // In place of a handshake, from cluster level 5 on (consensus/peer/bridge_wire.h).
+    // In place of a handshake (consensus/peer/bridge_wire.h).
     FRAME_BRIDGE = 12,
     FRAME_BRIDGE_REPLY = 13,
     // Log lanes.

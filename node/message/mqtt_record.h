@@ -26,8 +26,8 @@ struct mqtt_session_record {
     uint32_t expiry_s;         // UINT32_MAX: it never expires.
     struct span will;          // Empty if there is none.
     struct span subscriptions, receipts, flights;
-    struct span outbox;  // A sequence of struct mqtt_owed. 0.3.0 ignores it.
-    uint8_t flags;       // Releases up to 0.5.0 ignore and drop them.
+    struct span outbox;  // A sequence of struct mqtt_owed.
+    uint8_t flags;
 };
 enum {
     MQTT_LEFTOVER_WAYS = 3,  // Bit n: its queue for QoS n may hold messages of a subscription that has ended.
@@ -77,8 +77,7 @@ struct mqtt_owed {
     struct span queue;     // From which a shared message came, if that is known. It has an entry of its own.
 };
 // A backlog has the QoS of its queue as `filter_hash`, its last position in that as `until`, and the number
-// of its messages as `fingerprint`. UINT64_MAX stands for one that is not known. Releases up to 0.5.0 find no
-// such filter, and drop it.
+// of its messages as `fingerprint`. UINT64_MAX stands for one that is not known.
 static inline bool mqtt_owed_is_backlog(const struct mqtt_owed *owed)
 {
     return owed->filter_hash <= 1 && owed->rounds == 0 && owed->topic.len == 0;
@@ -87,8 +86,7 @@ enum {
     MQTT_OWED_MARKS = 2
 };  // The `filter_hash` of the entry of node/protocol/mqtt/outbox/overtaken_messages.c.
 // The `filter_hash` of an entry whose `topic` is the `queue` of the message before it. It has that
-// fingerprint and one round, so that releases up to 0.6.0 take it for the scan of an ended subscription, and
-// drop it.
+// fingerprint and one round.
 enum { MQTT_OWED_QUEUE = 3 };
 void mqtt_owed_put(struct buf *to, const struct mqtt_owed *owed);
 bool mqtt_owed_next(struct reader *r, struct mqtt_owed *out);
