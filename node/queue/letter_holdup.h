@@ -7,7 +7,7 @@
 // here.
 struct letter_holdup {
     uint64_t wait_ms;  // Since this leader first tried to forward it.
-    uint64_t flags;    // The figure LETTER_HAS_NO_ROUTE, which is named for the first of them.
+    uint64_t flags;    // Those below.
 };
 enum {
     LETTER_HAS_NO_ROUTE = 1,  // So it was at the last attempt.

@@ -282,7 +282,7 @@ static void check_dead_letters(struct comparison *c)
 // follows the new settings. The route is known only for those that died under the present settings.
 static bool may_have_unrouted_letters(const struct comparison *c)
 {
-    const uint64_t flags = c->figures ? c->figures[STAT_LETTER_HAS_NO_ROUTE] : 0;
+    const uint64_t flags = c->figures ? c->figures[STAT_LETTER_FLAGS] : 0;
     if ((flags & LETTER_HAS_NO_ROUTE) || !(flags & LETTER_HAS_PRESENT_SETTINGS)) {
         return true;
     }

@@ -10,8 +10,7 @@
 // The figures that queue_loss_of reads.
 #define QUEUE_LOSS_FIGURES                                                                                   \
     (STAT_BITS(STAT_READY, STAT_DELAYED + 1) | STAT(DEAD_LETTERS) | STAT(KEPT) | STAT(KEPT_BYTES) |          \
-     STAT(POISON) | STAT(LACKS_DEADLINES) | STAT(OWN_DEADLINES) | STAT(FAILURES_BOUND) |                     \
-     STAT(LETTER_HAS_NO_ROUTE))
+     STAT(POISON) | STAT(LACKS_DEADLINES) | STAT(OWN_DEADLINES) | STAT(FAILURES_BOUND) | STAT(LETTER_FLAGS))
 
 // A queue, and what it has after the change. All of it is borrowed.
 struct queue_change {

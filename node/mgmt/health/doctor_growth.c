@@ -81,7 +81,7 @@ stat_set growth_stats_mask(void)
            STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DEAD_LETTERED, MESSAGE_DEATH_REASONS) |
            STAT_BITS(STAT_BLOCKED, 1) | STAT_BITS(STAT_PAUSED_UNTIL_MS, 1) |
            STAT_BITS(STAT_FLOW + METRIC_DELIVER, 2) | STAT(READY_BEFORE) | STAT(TAKEN_SINCE) |
-           STAT(LETTER_WAIT_MS) | STAT(LETTER_HAS_NO_ROUTE);
+           STAT(LETTER_WAIT_MS) | STAT(LETTER_FLAGS);
 }
 
 // ---- The words of a finding ----
@@ -211,7 +211,7 @@ static void check_dead_letters(struct growth *g, struct span vhost, const struct
     if (is_missing) {
         buf_printf(&text, " does not exist.");
         advice = "declare that exchange and bind a queue to it, or correct its name in the policy, and see";
-    } else if (values[STAT_LETTER_HAS_NO_ROUTE] & LETTER_HAS_NO_ROUTE) {
+    } else if (values[STAT_LETTER_FLAGS] & LETTER_HAS_NO_ROUTE) {
         buf_printf(&text, " has no route for them.");
         advice = "bind a queue to that exchange for their routing key, and see";
     } else {

@@ -47,7 +47,7 @@ static void add_backlog(struct local_stats *l, uint64_t group, const struct queu
     const struct letter_holdup holdup = queue_letter_holdup(l->queues, group);
     uint64_t values[QUEUE_STATS] = {[STAT_READY_BEFORE] = info->ready,
                                     [STAT_LETTER_WAIT_MS] = holdup.wait_ms,
-                                    [STAT_LETTER_HAS_NO_ROUTE] = holdup.flags};
+                                    [STAT_LETTER_FLAGS] = holdup.flags};
     const struct history_queue *q = history_queue_find(group);
     if (q && l->window_tick != 0) {
         struct series_cursor past;

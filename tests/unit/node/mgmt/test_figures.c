@@ -41,7 +41,7 @@ START_TEST(the_ids_of_0_4_0_stay)
         {STAT_READY_BEFORE, 1},
         {STAT_TAKEN_SINCE, 1},
         {STAT_LETTER_WAIT_MS, 1},
-        {STAT_LETTER_HAS_NO_ROUTE, 1},
+        {STAT_LETTER_FLAGS, 1},
         {STAT_DROPPED + QUEUE_DROP_GROUP_FULL, 1},
         {STAT_GROUPS, 1},
         {STAT_BLOCKED, 1},
