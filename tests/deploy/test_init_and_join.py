@@ -352,7 +352,7 @@ def test_a_bad_token_or_command_line_changes_nothing(directory, host):
     damaged = token[:40] + ("a" if token[40] != "a" else "b") + token[41:]
     for command, code, text in [
             (f"join {token[:-9]}", 65, "incomplete"), (f"join {damaged}", 65, "damaged"),
-            ("join host1", 65, "no token"), (f"join {token.replace('1_', '2_')}", 65, "another version"),
+            ("join host1", 65, "no token"), (f"join {token.replace('1_', '9_')}", 65, "another version"),
             ("join", 64, "needs the token"), (f"join {token}", 64, "this host host1 is not among"),
             (f"join {token} --config new/warren.conf", 64, "is not among"),
             (f"join {token} --node a@host2", 64, "is not among"), (f"init {token}", 64, "warren join"),

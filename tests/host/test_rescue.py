@@ -14,6 +14,7 @@ from waiting import wait_until
 from warren import Cluster, build
 
 CLASSIC = {"x-queue-type": "classic"}
+GIVES_UP = SMALL_WAL + "warren.give_up_lost_disk = any\n"  # Otherwise an empty node waits for its disk.
 
 
 def rescue(cluster, folder, file):
@@ -47,7 +48,7 @@ def start_as_a_new_node(cluster):
 
 @pytest.mark.long
 def test_a_node_that_once_started_without_its_volume_gets_its_classic_queues_back(tmp_path):
-    with Cluster(3, SMALL_WAL) as cluster:
+    with Cluster(3, GIVES_UP) as cluster:
         data, volume, hidden = (Path(cluster.root, name) for name in ("n3", "volume", "hidden"))
         cluster.declare("n3", "own", CLASSIC)
         cluster.declare("n1", "elsewhere", CLASSIC)
@@ -94,7 +95,7 @@ def test_a_node_that_once_started_without_its_volume_gets_its_classic_queues_bac
 
 
 def test_a_rescue_moves_no_message_and_deletes_no_queue_that_has_some(tmp_path):
-    with Cluster(3, SMALL_WAL, env={"WARREN_PROTOCOLS": "mqtt"}) as cluster:
+    with Cluster(3, GIVES_UP, env={"WARREN_PROTOCOLS": "mqtt"}) as cluster:
         bodies = [b"%d" % i for i in range(7)]
         for name, arguments in (("work", CLASSIC), ("replicated", None)):
             cluster.declare("n1", name, arguments)

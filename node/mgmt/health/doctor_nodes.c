@@ -435,8 +435,8 @@ static void report_absent(struct doctor *d, const char *node)
         return;
     }
     if (cluster_has_majority(&d->view) && !doctor_may_be_running(d, node)) {
-        f.otherwise = "if it is gone for good, start an empty node under the same name, which first names "
-                      "the queues that would lose their messages";
+        f.otherwise = "if it is gone for good, start an empty node under its name, which first names "
+                      "the queues at risk";
         f.when = "only to go on without it, which deletes its classic queues and their bindings";
         f.last_resort = json_sprintf("warrenctl forget_cluster_node --force %s", node);
     }

@@ -7,6 +7,8 @@
 
 #define QUORUM "{\"x-queue-type\": \"quorum\"}"
 #define CLASSIC "{\"x-queue-type\": \"classic\"}"
+// For the tests of whether a stop is noticed at all, whose nodes are away for more than ten seconds.
+#define LONG_WAIT "warren.stopped_queue_wait = 60000"
 enum { WORKER_NODE = 1, OTHER_NODE = 2, RESULTS_NODE = 3 };
 enum { PROTOCOLS = DEFAULT_STOMP + 1 };
 
@@ -116,7 +118,7 @@ END_TEST
 
 START_TEST(a_node_that_has_missed_the_stop_of_another_protects_its_workers_too)
 {
-    fixture_begin(3, NULL);
+    fixture_begin(3, LONG_WAIT);
     start_lagging_pipeline(DEFAULT_AMQP09);
     ck_assert(world_inject(fixture.world, WORLD_RESTART, RESULTS_NODE, 0, 30 * SIM_S));
     AWAIT(!world_node_is_up(fixture.world, RESULTS_NODE));
@@ -166,7 +168,7 @@ enum { STOP_TIMES = 8, SHORT_RUNS = 2 * STOP_TIMES * sizeof(DELAYS_MS) / sizeof(
 
 START_TEST(a_run_that_is_too_short_to_announce_its_stop_counts_as_stopped)
 {
-    fixture_begin(3, NULL);
+    fixture_begin(3, LONG_WAIT);
     declare(QUORUM);
     const uint64_t starts = world_node_starts(fixture.world, RESULTS_NODE);
     ck_assert(world_inject(fixture.world, WORLD_RESTART, RESULTS_NODE, 0, 8 * SIM_S));

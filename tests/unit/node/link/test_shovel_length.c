@@ -50,14 +50,40 @@ static void begin_with_source(uint64_t messages)
     }
 }
 
-static void add_shovel(bool is_remote)
+static void add_shovel(const char *name, bool is_remote)
 {
     char shovel[256];
     snprintf(shovel, sizeof(shovel),
              "{\"src-uri\":\"amqp://%s\",\"src-queue\":\"from\",\"dest-uri\":\"amqp://\","
              "\"dest-queue\":\"to\",\"src-delete-after\":\"queue-length\"}",
              is_remote ? world_node_host(fixture.world, 1) : "");
-    command(world_request("set_parameter", "shovel", "s", shovel, NULL));
+    command(world_request("set_parameter", "shovel", name, shovel, NULL));
+}
+
+static uint32_t owner(void)
+{
+    for (uint32_t node = 1; node <= 3; node++) {
+        if (answer_has(asked, world_request("shovel_status", NULL), world_node_name(fixture.world, node))) {
+            return node;
+        }
+    }
+    ck_abort_msg("the shovel has no node");
+    return 0;
+}
+
+// A link's name decides its node.
+static void add_shovel_off_node_2(bool is_remote)
+{
+    for (char name[] = "a";; name[0]++) {
+        ck_assert(name[0] <= 'z');
+        add_shovel(name, is_remote);
+        wait_ms(5000);
+        if (owner() != 2) {
+            return;
+        }
+        command(world_request("clear_parameter", "shovel", name, NULL));
+        wait_ms(1000);
+    }
 }
 
 static void stop_source(void)
@@ -92,7 +118,7 @@ START_TEST(a_shovel_waits_for_the_length_of_an_unavailable_source)
     const uint8_t messages = _i < 2 ? MESSAGES : 0;
     begin_with_source(messages);
     stop_source();
-    add_shovel(_i % 2);
+    add_shovel("s", _i % 2);
     check_shovel_outlasts_outage();
     end_with_moved(messages);
 }
@@ -102,27 +128,14 @@ START_TEST(a_running_shovel_waits_for_a_source_that_becomes_unavailable)
 {
     begin_with_source(MESSAGES);
     command(world_request("pause_queue", "from", NULL));
-    add_shovel(_i);
-    wait_ms(3000);
+    add_shovel_off_node_2(_i);
     ck_assert(answer_has(1, world_request("shovel_status", NULL), "running"));
-    ck_assert(!answer_has(1, world_request("shovel_status", NULL), world_node_name(fixture.world, 2)));
     stop_source();
     check_shovel_outlasts_outage();
     command(world_request("resume_queue", "from", NULL));
     end_with_moved(MESSAGES);
 }
 END_TEST
-
-static uint32_t owner(void)
-{
-    for (uint32_t node = 1; node <= 3; node++) {
-        if (answer_has(asked, world_request("shovel_status", NULL), world_node_name(fixture.world, node))) {
-            return node;
-        }
-    }
-    ck_abort_msg("the shovel has no node");
-    return 0;
-}
 
 // The destination refuses the messages, so the shovel holds them all when its node dies.
 START_TEST(a_shovel_waits_for_the_messages_that_its_dead_node_holds)
@@ -134,9 +147,7 @@ START_TEST(a_shovel_waits_for_the_messages_that_its_dead_node_holds)
     flood_finish(flood_add(2, "from", 10, MESSAGES, MESSAGES), 1000);
     command(world_request("set_policy", "full", "^to$", "{\"max-length\":0,\"overflow\":\"reject-publish\"}",
                           NULL));
-    add_shovel(false);
-    wait_ms(5000);
-    ck_assert_uint_ne(owner(), asked);
+    add_shovel_off_node_2(false);
     ck_assert(world_inject(fixture.world, WORLD_POWER_CUT, owner(), 0, 200 * SIM_S));
     wait_ms(10000);
     command(world_request("clear_policy", "full", NULL));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
 // How long three nodes keep the messages of a backup's cut (docs/reference/backup.md).
+#include "node/mgmt/backup/backup_batch.h"
 #include "tests/unit/node/protocol_fixture.h"
 
 enum { IDLE_MS = 60000, CUTS_MAX = 4, MESSAGES = 3 };
@@ -30,7 +31,9 @@ static json_int_t ask(json_t *request, const char *field)
 
 static json_int_t make_cut(void)
 {
-    const json_int_t cut = ask(world_request("backup_cut", NULL), "cut");
+    json_t *request = world_request("backup_cut", NULL);
+    json_object_set_new(request, "format", json_integer(BACKUP_VERSION));
+    const json_int_t cut = ask(request, "cut");
     ck_assert_int_ne(cut, 0);
     return cut;
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
 // What following costs, and what a standby does when its link or its primary fails.
+#include "node/mgmt/backup/backup_batch.h"
 #include "tests/unit/node/standby/sites_fixture.h"
 
 #define QUORUM "x-queue-type=quorum "
@@ -210,7 +211,9 @@ START_TEST(eight_standbys_and_a_backup_all_proceed)
     enum { VHOSTS = 8 };
     begin_with(_i ? 3 : 1, _i ? 3 : 1);
     fill("saved", QUORUM, 3);
-    RUN(PRIMARY, "backup_cut");
+    json_t *cut = world_request("backup_cut", NULL);
+    json_object_set_new(cut, "format", json_integer(BACKUP_VERSION));
+    ck_assert_msg(ask(PRIMARY, cut), "%s", last_answer());
     json_t *renewal = world_request("local_backup_cut", "renew", NULL);
     json_object_set(renewal, "cut", json_object_get(answer, "cut"));
     char options[VHOSTS][16];
@@ -314,7 +317,7 @@ END_TEST
 
 START_TEST(a_classic_queue_that_restarts_empty_stalls_the_standby)
 {
-    begin_with(3, 1);
+    sites_begin((struct sites_setup){3, 1, .config = "warren.give_up_lost_disk = any"});
     struct plain_client *c = client_at(3);
     plain_declare(c, "q", CLASSIC);
     publish(c, "q", (struct plain_message){0}, 5);
