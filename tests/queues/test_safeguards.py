@@ -107,8 +107,8 @@ def test_what_a_close_gives_back_takes_its_old_place(cluster, connection, has_se
     publish(connection, queue, BODIES)
     for prefetch in 6, 3:
         channel, got = consume(connection, queue, prefetch)
-        wait_until(lambda: cluster.queue_row("n1", queue, "messages_unacknowledged")["messages_unacknowledged"]
-                   == prefetch)
+        held = "messages_unacknowledged"
+        wait_until(lambda: cluster.queue_row("n1", queue, held)[held] == prefetch)
         if has_seen:
             wait_until(lambda: connection.process_data_events() or len(got) == prefetch)
         channel.close()

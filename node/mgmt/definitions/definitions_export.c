@@ -204,10 +204,10 @@ static void add_user_quota(void *ctx, const struct broker_quota *q)
 // The keys that say what a document is and where it comes from.
 static json_t *heading(struct broker *b, json_t *only_vhost)
 {
-    json_t *document = json_pack(
-        "{s:s, s:s, s:s, s:s, s:s}", "rabbit_version", RABBITMQ_VERSION, "rabbitmq_version", RABBITMQ_VERSION,
-        "product_name", "Warren", "product_version", WARREN_VERSION, "rabbitmq_definition_format",
-        only_vhost ? "single_virtual_host" : "cluster");
+    json_t *document =
+        json_pack("{s:s, s:s, s:s, s:s, s:s}", "rabbit_version", RABBITMQ_VERSION, "rabbitmq_version",
+                  RABBITMQ_VERSION, "product_name", "Warren", "product_version", WARREN_VERSION,
+                  "rabbitmq_definition_format", only_vhost ? "single_virtual_host" : "cluster");
     json_object_set_new(
         document, "explanation",
         json_string(only_vhost ? "Definitions of a virtual host" : "Definitions of a cluster"));
