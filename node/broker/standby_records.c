@@ -94,6 +94,11 @@ static void add_idle_rounds(const struct broker_vhost *v, enum standby_side side
 void standby_progress_read(const struct broker_vhost *v, enum standby_side side, uint64_t id,
                            struct standby_progress *out)
 {
+    if (!v) {
+        *out = (struct standby_progress){.fields = WARREN__STANDBY_PROGRESS__INIT};
+        out->fields.id = id;
+        return;
+    }
     const struct meta_path path = path_progress(v->name, side);
     const struct span bytes = record_find(v->broker, &path);
     *out = (struct standby_progress){.fields = WARREN__STANDBY_PROGRESS__INIT,
@@ -108,6 +113,9 @@ void standby_progress_read(const struct broker_vhost *v, enum standby_side side,
 
 uint64_t standby_progress_version(const struct broker_vhost *v, enum standby_side side)
 {
+    if (!v) {
+        return 0;
+    }
     const struct meta_path path = path_progress(v->name, side);
     return record_version(v->broker, &path);
 }

@@ -32,6 +32,7 @@ struct standby_progress {
     Warren__StandbyProgress *unpacked;
     uint64_t version;
 };
+// A vhost can be deleted in the middle of a round, so these take NULL for a vhost without progress.
 void standby_progress_read(const struct broker_vhost *v, enum standby_side side, uint64_t id,
                            struct standby_progress *out);
 void standby_progress_deinit(struct standby_progress *p);

@@ -448,6 +448,27 @@ START_TEST(a_standby_with_a_full_disk_holds_up_no_client_and_catches_up)
 }
 END_TEST
 
+// A round without changes asks every node before it notes its result. One of them is late with its answer.
+START_TEST(a_vhost_can_be_deleted_during_a_round_without_changes)
+{
+    begin_with(3, 1);
+    fill("q", QUORUM, 1);
+    follow();
+    await_rounds();
+    for (const uint64_t before = bytes_sent(); bytes_sent() == before;) {
+        wait_ms(1);
+    }
+    wait_ms(800);
+    const uint32_t late = PRIMARY + (uint32_t)_i;
+    inject(WORLD_PAUSE, late, 600);
+    wait_ms(400);
+    RUN(late == PRIMARY ? PRIMARY + 1 : PRIMARY, "delete_vhost", "/");
+    wait_ms(5000);
+    ck_assert_int_eq(figure(STANDBY, "q", "messages"), 1);
+    sites_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("following");
@@ -467,6 +488,7 @@ int main(void)
     tcase_add_test(t, a_forced_boot_of_a_damaged_lone_node_empties_no_standby);
     tcase_add_test(t, a_classic_queue_that_restarts_empty_stalls_the_standby);
     tcase_add_test(t, a_deleted_vhost_empties_no_standby);
+    tcase_add_loop_test(t, a_vhost_can_be_deleted_during_a_round_without_changes, 0, 3);
     tcase_add_test(t, a_queue_that_goes_with_its_node_stalls_the_standby);
     tcase_add_test(t, a_recovered_queue_stalls_the_standby);
     tcase_add_test(t, a_stream_that_gives_offsets_again_stalls_the_standby);
