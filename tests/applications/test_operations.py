@@ -133,6 +133,7 @@ def upgrade(site, _):
 
 def restart_by_command(site, _):
     set_engine(site, "raft")
+    site.broker.ctl("n1", "await_settled")
     assert len(site.broker.json("n2", "rolling_restart")["restarted"]) == len(NODES)
     yield
 
