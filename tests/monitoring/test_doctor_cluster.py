@@ -233,5 +233,5 @@ def test_a_dead_host_is_rather_replaced_than_forgotten():
     with Cluster(3) as cluster:
         cluster.do("kill", "n3")
         wait_until(lambda: await_finding(cluster, "node_down").get("last_resort"), "n2 to miss n3 as well")
-        assert re.search("under the same name.*deletes its classic queues.*forget_cluster_node",
+        assert re.search("an empty node under its name.*deletes its classic queues.*forget_cluster_node",
                          await_finding(cluster, "node_down")["fix"])
