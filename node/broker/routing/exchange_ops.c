@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// exchange.declare, exchange.delete, bind and unbind (data-plane §1.10): checks in RabbitMQ's order, one
-// command each.
+// exchange.declare, exchange.delete, bind and unbind. Each makes its checks in the order in which RabbitMQ
+// makes them, and is one command.
 #include "node/base/reply_code.h"
 #include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/routing/binding_exists.h"
