@@ -1,12 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// What all engines share: the encoding of a configuration, look-ups in one, and the registry.
-//
-// The registry is a constant table: an engine is added by one line here and one folder beside this file. Who links
-// this archive links those of the engines too.
+// What all engines share: the encoding of a configuration, and look-ups in one.
 #include "consensus/consensus.h"
-#include "consensus/follow/follow.h"
-#include "consensus/raft/raft.h"
-#include "consensus/solo/solo.h"
 #include "node/base/reader.h"
 
 enum { CONFIG_VERSION = 1 };
@@ -94,15 +88,4 @@ uint32_t config_voters(const struct config *c)
         voters += c->members[i].is_voter;
     }
     return voters;
-}
-
-const struct consensus_ops *consensus_engine(const char *name)
-{
-    static const struct consensus_ops *const engines[] = {&raft_ops, &solo_ops, &follow_ops};
-    for (size_t i = 0; i < sizeof(engines) / sizeof(engines[0]); i++) {
-        if (strcmp(engines[i]->name, name) == 0) {
-            return engines[i];
-        }
-    }
-    return NULL;
 }

@@ -4,11 +4,12 @@
 // An engine is a pure step function per replica of a group: it takes one input, changes its own state and fills
 // a `consensus_out`. It does no I/O, never allocates on the data path, never calls out, reads no clock; it never
 // sees payloads, only indexes and terms. The host (consensus/host) executes what `out` says: it writes to the
-// log, sends messages and applies entries. Engines: raft (raft/), solo (solo/), follow (follow/). Traits tell the
-// conformance suite (tests/unit/consensus/test_conformance.c) what to expect (decision 13).
+// log, sends messages and applies entries. registry.c lists the engines. Their traits and their quorum (quorum.h) tell
+// the rest of the program and the conformance suite (tests/unit/consensus/test_conformance.c) what to expect.
 //
 // Thread: a group belongs to one worker; everything here is called on that thread.
 #pragma once
+#include "consensus/quorum.h"
 #include "node/base/buf.h"
 #include "node/base/env.h"
 #include "node/base/limits.h"
@@ -196,8 +197,7 @@ struct consensus_status {
 
 struct engine_traits {
     bool elects_itself;      // Else epochs are granted from outside.
-    bool commit_is_synced;   // Commit means fsynced on a majority.
-    bool unit_is_chunk;      // Else an entry.
+    bool commit_is_synced;   // Commit means fsynced on the voters that its quorum asks for.
     bool is_single;          // A group never has more than one replica.
     bool takes_over;         // It can be created with a predecessor (struct replica_start).
 };
@@ -236,6 +236,7 @@ struct replica;  // Opaque; each engine has its own struct behind it.
 struct consensus_ops {
     const char *name;
     struct engine_traits traits;
+    const struct quorum *quorum;
 
     struct replica *(*create)(const struct replica_start *start);
     void (*destroy)(struct replica *r);
@@ -317,6 +318,8 @@ struct consensus_ops {
 
 // The registry. NULL if there is no engine of this name.
 const struct consensus_ops *consensus_engine(const char *name);
+enum { CONSENSUS_ENGINES_MAX = 15 };
+const struct consensus_ops *consensus_engine_at(uint32_t position);  // Counted from 0. NULL behind the last.
 
 // ---- the state machine -----------------------------------------------------------------------------------------
 

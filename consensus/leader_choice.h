@@ -5,6 +5,7 @@
 // majority, so a log that is not behind those of a majority has them all, provided that none of that majority
 // has lost chunks. docs/internals/stream-internals.md explains the exceptions.
 #pragma once
+#include "consensus/quorum.h"
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -36,5 +37,5 @@ enum choice_risk {
 };
 
 // Judges the voter at `position`.
-enum voter_verdict leader_choice_judge(const struct voter_report *voters, uint32_t count, uint32_t position,
-                                       enum choice_risk risk);
+enum voter_verdict leader_choice_judge(const struct quorum *q, const struct voter_report *voters,
+                                       uint32_t count, uint32_t position, enum choice_risk risk);

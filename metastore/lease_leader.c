@@ -9,6 +9,7 @@
 // node. It is asked to give its lease back, and gets none until it has kept up for a while. That only decides
 // who waits, and safety does not depend on it.
 #include "consensus/host/host_slow.h"
+#include "metastore/meta_quorum.h"
 #include "metastore/metastore_internal.h"
 #include "node/base/log_names.h"
 #include "node/base/minmax.h"
@@ -72,7 +73,7 @@ static bool is_majority(const struct lease_leader *l, bool (*agrees)(const struc
         voters += each->is_voter;
         agreeing += each->is_voter && agrees(each, subject);
     }
-    return agreeing > voters / 2;
+    return quorum_can_commit(meta_quorum(), voters, agreeing);
 }
 
 static bool has_seen(const struct lease_member *member, uint64_t index)

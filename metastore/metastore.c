@@ -15,6 +15,7 @@
 // A tree below the floor is of an older release, or of a cluster that is being founded. Subscribers learn only
 // what it takes to find the other nodes and to raise the level. So no queue starts and nothing is served
 // before that, and the older release can still take the data back.
+#include "metastore/meta_quorum.h"
 #include "metastore/metastore_internal.h"
 #include "node/base/log_names.h"
 #include "node/base/minmax.h"
@@ -525,7 +526,7 @@ enum rc metastore_start(struct metastore *m, struct host *h, uint64_t replica_id
     }
     const struct group_spec spec = {
         .group = META_GROUP_ID,
-        .engine = "raft",
+        .engine = META_ENGINE,
         .replica_id = replica_id,
         .initial = *initial,
         .recovered = recovered,

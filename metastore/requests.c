@@ -16,6 +16,7 @@
 // Invariants: `done` runs once per request, on its worker, never inside metastore_submit or _fence, and not
 // before that worker's subscription has seen the index. While the table is walked nothing is told (callbacks
 // may submit).
+#include "metastore/meta_quorum.h"
 #include "metastore/metastore_internal.h"
 #include "node/base/turn.h"
 #include "proto/cluster_meta.pb-c.h"
@@ -356,7 +357,7 @@ bool requests_have_majority(const struct metastore *m, const struct config *memb
             alive += member->node_id == m->config.node_id || host_node_is_alive(m->host, member->node_id);
         }
     }
-    return alive > voters / 2;
+    return quorum_is_available(meta_quorum(), voters, alive);
 }
 
 static bool has_majority(const struct metastore *m)

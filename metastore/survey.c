@@ -16,6 +16,7 @@
 // old. It does not count soon after a start either, because the node may have forgotten a higher one.
 //
 // Thread: worker 0.
+#include "metastore/meta_quorum.h"
 #include "metastore/metastore_internal.h"
 #include "node/base/minmax.h"
 
@@ -75,7 +76,7 @@ static void count(struct survey *s, struct survey_tally *tally, const struct con
         voters++;
         counted += tally->counted >> i & 1;
     }
-    if (counted > voters / 2) {
+    if (quorum_is_available(meta_quorum(), voters, counted)) {
         note_proof(s, tally->highest);
     }
 }

@@ -2,9 +2,11 @@
 # A unit test binary: the archives its "// links:" line names, and Check.
 # Whatever uses queues also needs the registry of queue types, which names the traits in each type's folder.
 QUEUE_TYPE_DIRS := $(filter node/queue node/queue/%,$(DIRS)) node/message node/config proto/amqp09 proto/amqp10 proto/mqtt \
-	consensus/chunklog consensus/follow node/carrier proto gen
+	consensus/chunklog node/carrier proto gen
+# Whatever counts voters needs the registry of engines, which names the functions in each engine's folder.
+ENGINE_DIRS := consensus $(patsubst %/,%,$(dir $(shell grep -l '^const struct consensus_ops [a-z_]* =' consensus/*/*.c))) node/base
 with_queue_types = $(1) $(if $(filter node/queue% node/broker node/session node/protocol/%,$(1)),$(QUEUE_TYPE_DIRS)) \
-	$(if $(filter consensus,$(1)),consensus/follow) $(if $(filter node/session,$(1)),node/auth node/broker) \
+	$(if $(filter-out node/base proto% gen,$(1)),$(ENGINE_DIRS)) $(if $(filter node/session,$(1)),node/auth node/broker) \
 	$(if $(filter node/protocol/% node/connection,$(1)),node/connection node/spill) \
 	$(if $(filter node/broker node/session,$(1)),$(filter node/broker/%,$(DIRS)))
 # "// links: all" stands for every folder.

@@ -305,7 +305,8 @@ static void check(const struct replica *r)
 
 const struct consensus_ops follow_ops = {
     .name = "follow",
-    .traits = {.elects_itself = false, .commit_is_synced = false, .unit_is_chunk = true},
+    .traits = {.elects_itself = false, .commit_is_synced = false},
+    .quorum = &quorum_of_majorities,
     .create = create,
     .destroy = destroy,
     .propose = propose,

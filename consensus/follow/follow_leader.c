@@ -42,17 +42,14 @@ void follow_lead(struct replica *r, struct consensus_out *out)
 // Returns the highest value that a majority of the voters has reached.
 static uint64_t majority_value(const struct replica *r, uint64_t (*value)(const struct replica *, uint32_t))
 {
-    uint64_t best = 0;
-    const uint32_t voters = config_voters(r->config);
+    uint64_t values[LIMIT_MEMBERS];
+    uint32_t voters = 0;
     for (uint32_t i = 0; i < r->config->count; i++) {
-        const uint64_t candidate = value(r, i);
-        uint32_t reached = 0;
-        for (uint32_t k = 0; candidate > best && k < r->config->count; k++) {
-            reached += r->config->members[k].is_voter && value(r, k) >= candidate;
+        if (r->config->members[i].is_voter) {
+            values[voters++] = value(r, i);
         }
-        best = reached > voters / 2 ? candidate : best;
     }
-    return best;
+    return voters > 0 ? quorum_reached(follow_ops.quorum, values, voters) : 0;
 }
 
 static uint64_t round_of(const struct replica *r, uint32_t position)

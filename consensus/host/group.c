@@ -657,6 +657,11 @@ bool group_can_replicate(const struct group *g)
     return !g->ops->traits.is_single;
 }
 
+const struct quorum *group_quorum(const struct group *g)
+{
+    return g->ops->quorum;
+}
+
 struct host *group_host(const struct group *g)
 {
     return g->host;
@@ -708,7 +713,7 @@ enum rc group_transfer(struct group *g, uint32_t node_id)
     if (!host_node_is_alive(g->host, node_id)) {
         return RC_NOT_CONNECTED;
     }
-    if (host_slow_is_avoided(g->host, &st, node_id)) {
+    if (host_slow_is_avoided(g, &st, node_id)) {
         return RC_BUSY;
     }
     if (m->is_voter && node_id != st.leader_node && g->fsm->defers_transfer && g->fsm->defers_transfer(g->fsm_ctx, node_id)) {

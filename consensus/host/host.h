@@ -70,6 +70,7 @@ struct group *host_group_find(struct host *h, uint64_t group);
 void host_group_each(struct host *h, void (*each)(void *ctx, struct group *g), void *ctx);
 uint64_t group_id(const struct group *g);
 bool group_can_replicate(const struct group *g);  // False if its engine only ever has one replica.
+const struct quorum *group_quorum(const struct group *g);  // Of the engine that it runs on now.
 // Puts a group that this replica leads alone on another engine, without an election. An ordinary entry must have been
 // applied after the last lazy one. RC_UNSUPPORTED: no such engine can take over. RC_NOT_LEADER. RC_BUSY: the group has
 // other members, or a change of members or a read barrier is under way.

@@ -576,7 +576,7 @@ void host_liveness_unlist(struct group *g);
 uint64_t host_slow_turn(struct host *h);          // Returns when it wants to be called again.
 bool host_slow_delays_campaign(struct group *g);  // Its timer is due. True: it has been set to a later time.
 // That node is slow, and the group has a majority of quick voters.
-bool host_slow_is_avoided(const struct host *h, const struct consensus_status *st, uint32_t node_id);
+bool host_slow_is_avoided(const struct group *g, const struct consensus_status *st, uint32_t node_id);
 
 // host_idle.c
 void host_idle_turn(struct host *h);  // Once in each turn, before the store is flushed.

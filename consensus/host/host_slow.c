@@ -56,9 +56,10 @@ static uint32_t count_quick_voters(const struct host *h, const struct consensus_
     return count;
 }
 
-bool host_slow_is_avoided(const struct host *h, const struct consensus_status *st, uint32_t node_id)
+bool host_slow_is_avoided(const struct group *g, const struct consensus_status *st, uint32_t node_id)
 {
-    return host_node_is_slow(h, node_id) && count_quick_voters(h, st) > config_voters(st->config) / 2;
+    return host_node_is_slow(g->host, node_id) &&
+           quorum_is_available(g->ops->quorum, config_voters(st->config), count_quick_voters(g->host, st));
 }
 
 bool host_slow_delays_campaign(struct group *g)
@@ -100,7 +101,7 @@ static void move_leader(struct group *g, uint32_t slow_node)
 {
     struct consensus_status st;
     group_status(g, &st);
-    if (st.leader_node != slow_node || !host_slow_is_avoided(g->host, &st, slow_node)) {
+    if (st.leader_node != slow_node || !host_slow_is_avoided(g, &st, slow_node)) {
         return;
     }
     if (st.role == ROLE_LEADER) {

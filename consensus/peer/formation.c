@@ -167,7 +167,7 @@ enum admission formation_admit(const struct admission_view *v, char reason[FORMA
         snprintf(reason, FORMATION_REASON_BYTES, "a member of this name is alive");
         return ADMISSION_WAIT;
     }
-    if (v->voters_up * 2 <= v->voters) {
+    if (!quorum_is_available(v->quorum, v->voters, v->voters_up)) {
         snprintf(reason, FORMATION_REASON_BYTES,
                  "the member of this name has lost its disk; it is replaced when a majority of the others is "
                  "there: %s missing",

@@ -5,6 +5,7 @@
 // Thread: any. No allocation, no memory of its own: a decision holds only for the state it was made from, so the caller
 // acts at once (writes the identity file, sends a join) or asks again.
 #pragma once
+#include "consensus/quorum.h"
 #include "node/base/span.h"
 #include <stdbool.h>
 #include <stdint.h>
@@ -55,6 +56,7 @@ struct admission_view {
     bool is_former_alive;          // The node of that record lives, as far as this one sees.
     bool is_leading;               // This node leads the metadata group and its term's no-op is applied.
     const char *leader;            // Another one leads, or NULL.
+    const struct quorum *quorum;   // Of the metadata group.
     uint32_t voters;               // Of the metadata group, the retired or lost one still counted,
     uint32_t voters_up;            // and those of them that are here, the lost one never.
     const char *missing;           // Names of voters that are away, for `reason`; "" if none.

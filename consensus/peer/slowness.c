@@ -2,6 +2,7 @@
 // A node steps back only if a majority of the cluster is far quicker, so trouble that all share moves
 // nothing. A single long wait leaves the figures before the patience has run out.
 #include "consensus/peer/slowness.h"
+#include "consensus/quorum.h"
 #include "node/base/minmax.h"
 #include "node/base/moves.h"
 #include "node/base/units.h"
@@ -78,7 +79,7 @@ static bool is_slower(struct slowness *s, const struct slow_view *v, enum slow_c
             peers_us = max_u64(peers_us, p->report.delay_us[cause]);
         }
     }
-    if (quicker <= (is_back ? 0 : v->members / 2)) {
+    if (quicker < (is_back ? 1 : quorum_majority(v->members))) {
         return false;
     }
     s->report.cause = cause;

@@ -36,7 +36,7 @@ bool raft_quorum_is_alive(const struct replica *r)
             alive += raft_node_is_alive(r, i);
         }
     }
-    return alive > voters / 2;
+    return quorum_is_available(r->quorum, voters, alive);
 }
 
 static bool is_voter_in(const struct config *c, uint64_t replica_id)
@@ -215,7 +215,7 @@ static bool has_majority(const struct replica *r)
         // By the configuration of now: votes of the removed do not count (P19).
         granted += r->config->members[i].is_voter && (r->granted_mask >> i & 1) != 0;
     }
-    return granted > config_voters(r->config) / 2;
+    return quorum_can_elect(r->quorum, config_voters(r->config), granted);
 }
 
 void raft_own_vote(struct replica *r, uint64_t now_ns, struct consensus_out *out)

@@ -92,16 +92,9 @@ uint64_t raft_majority_index(const struct replica *r)
             continue;
         }
         const struct peer *p = is_self(r, i) ? NULL : raft_peer(r, i);
-        uint64_t disk = !p ? r->durable : p->is_regressed ? 0 : p->match;
-        uint32_t at = count++;
-        for (; at > 0 && disks[at - 1] < disk; at--) {
-            disks[at] = disks[at - 1];
-        }
-        disks[at] = disk;
+        disks[count++] = !p ? r->durable : p->is_regressed ? 0 : p->match;
     }
-    assert(count > 0);  // No configuration is without a voter.
-    // The (n/2)-th largest of n, counted from 0, is on a majority: of 3 the second, of 4 and 5 the third.
-    return disks[count / 2];
+    return quorum_reached(r->quorum, disks, count);
 }
 
 void raft_advance(struct replica *r)

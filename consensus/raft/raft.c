@@ -5,6 +5,7 @@
 // end settles what follows from any change (configuration, barriers, transfer) and says what differs. No step calls
 // out, reads a clock or allocates for data; elections, membership changes and bursts of barriers do allocate.
 #include "consensus/raft/state.h"
+#include "consensus/raft/variant.h"
 #include "node/base/mem.h"
 #include "node/base/rare.h"
 #include "node/base/slab.h"
@@ -118,12 +119,13 @@ static void take_over(struct replica *r, const struct consensus_status *predeces
     raft_mark(r, now_ns);
 }
 
-static struct replica *raft_create(const struct replica_start *start)
+struct replica *raft_create_with(const struct replica_start *start, const struct quorum *quorum)
 {
     assert(start->replica_id != 0);
     assert(start->config.count >= 1);
     assert(start->commit <= start->last);
     struct replica *r = slab_zalloc(replica_size(start->config.count));
+    r->quorum = quorum;
     r->group = start->group;
     r->id = start->replica_id;
     r->node_id = start->node_id;
@@ -153,7 +155,7 @@ static struct replica *raft_create(const struct replica_start *start)
     return r;
 }
 
-static void raft_destroy(struct replica *r)
+void raft_destroy(struct replica *r)
 {
     if (r->lead != NULL) {
         raft_lead_free(r);
@@ -166,8 +168,8 @@ static void raft_destroy(struct replica *r)
 
 // ---- inputs ------------------------------------------------------------------------------------------------------
 
-static enum rc raft_propose(struct replica *r, uint32_t count, uint64_t *first_out, uint64_t *term_out,
-                            struct consensus_out *out)
+enum rc raft_propose(struct replica *r, uint32_t count, uint64_t *first_out, uint64_t *term_out,
+                     struct consensus_out *out)
 {
     assert(count > 0);
     struct step_start was = raft_begin(r, out);
@@ -198,7 +200,7 @@ static void timeout_now(struct replica *r, const struct consensus_msg *m, uint64
     }
 }
 
-static void raft_step(struct replica *r, const struct consensus_msg *m, uint64_t now_ns, struct consensus_out *out)
+void raft_step(struct replica *r, const struct consensus_msg *m, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     if (m->to == r->id && m->from != r->id && m->from != 0 && m->group == r->group) {
@@ -232,7 +234,7 @@ static void raft_step(struct replica *r, const struct consensus_msg *m, uint64_t
     raft_end(r, &was, now_ns, out);
 }
 
-static void raft_config_appended(struct replica *r, const struct config *c)
+void raft_config_appended(struct replica *r, const struct config *c)
 {
     assert(c->index <= r->last);
     if (c->index > r->config->index) {
@@ -241,7 +243,7 @@ static void raft_config_appended(struct replica *r, const struct config *c)
     }
 }
 
-static void raft_durable(struct replica *r, uint64_t epoch, uint64_t index, uint64_t now_ns, struct consensus_out *out)
+void raft_durable(struct replica *r, uint64_t epoch, uint64_t index, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     if (epoch == r->log_epoch && index > r->durable) {
@@ -255,7 +257,7 @@ static void raft_durable(struct replica *r, uint64_t epoch, uint64_t index, uint
     raft_end(r, &was, now_ns, out);
 }
 
-static void raft_hard_state_durable(struct replica *r, struct hard_state hs, uint64_t now_ns, struct consensus_out *out)
+void raft_hard_state_durable(struct replica *r, struct hard_state hs, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     assert(hs.term <= r->hard.term);
@@ -267,7 +269,7 @@ static void raft_hard_state_durable(struct replica *r, struct hard_state hs, uin
     raft_end(r, &was, now_ns, out);
 }
 
-static void raft_applied(struct replica *r, uint64_t index, uint64_t now_ns, struct consensus_out *out)
+void raft_applied(struct replica *r, uint64_t index, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     assert(index <= r->commit);
@@ -275,12 +277,12 @@ static void raft_applied(struct replica *r, uint64_t index, uint64_t now_ns, str
     raft_end(r, &was, now_ns, out);
 }
 
-static uint64_t raft_deadline(const struct replica *r)
+uint64_t raft_deadline(const struct replica *r)
 {
     return r->role == ROLE_LEADER ? raft_lead_deadline(r) : r->deadline;
 }
 
-static void raft_timeout(struct replica *r, uint64_t now_ns, struct consensus_out *out)
+void raft_timeout(struct replica *r, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     if (r->role == ROLE_LEADER) {
@@ -291,8 +293,8 @@ static void raft_timeout(struct replica *r, uint64_t now_ns, struct consensus_ou
     raft_end(r, &was, now_ns, out);
 }
 
-static void raft_node_alive(struct replica *r, uint32_t node_id, bool is_alive, uint64_t now_ns,
-                            struct consensus_out *out)
+void raft_node_alive(struct replica *r, uint32_t node_id, bool is_alive, uint64_t now_ns,
+                     struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     for (uint32_t i = 0; i < r->config->count; i++) {
@@ -315,7 +317,7 @@ static void raft_node_alive(struct replica *r, uint32_t node_id, bool is_alive, 
     raft_end(r, &was, now_ns, out);
 }
 
-static void raft_link_reset(struct replica *r, uint32_t node_id, uint64_t now_ns, struct consensus_out *out)
+void raft_link_reset(struct replica *r, uint32_t node_id, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     for (uint32_t i = 0; r->role == ROLE_LEADER && i < r->config->count; i++) {
@@ -330,7 +332,7 @@ static void raft_link_reset(struct replica *r, uint32_t node_id, uint64_t now_ns
 }
 
 // A leader that is not there any more leads no more; a restarted one does so in another term.
-static void raft_replica_unknown(struct replica *r, uint64_t replica_id, uint64_t now_ns, struct consensus_out *out)
+void raft_replica_unknown(struct replica *r, uint64_t replica_id, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     if (r->role != ROLE_LEADER && r->leader == replica_id) {
@@ -341,8 +343,8 @@ static void raft_replica_unknown(struct replica *r, uint64_t replica_id, uint64_
 
 // ---- snapshots ---------------------------------------------------------------------------------------------------
 
-static void raft_snapshot_ended(struct replica *r, uint64_t replica_id, bool is_ok, uint64_t index, uint64_t now_ns,
-                                struct consensus_out *out)
+void raft_snapshot_ended(struct replica *r, uint64_t replica_id, bool is_ok, uint64_t index, uint64_t now_ns,
+                         struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     int at = raft_member_at(r, replica_id);
@@ -366,7 +368,7 @@ static void raft_snapshot_ended(struct replica *r, uint64_t replica_id, bool is_
     raft_end(r, &was, now_ns, out);
 }
 
-static void raft_snapshot_started(struct replica *r, uint64_t now_ns)
+void raft_snapshot_started(struct replica *r, uint64_t now_ns)
 {
     (void)now_ns;
     if (r->role == ROLE_LEADER) {
@@ -378,7 +380,7 @@ static void raft_snapshot_started(struct replica *r, uint64_t now_ns)
     r->deadline = RAFT_NEVER;
 }
 
-static void raft_snapshot_taken(struct replica *r, uint64_t index, uint64_t term)
+void raft_snapshot_taken(struct replica *r, uint64_t index, uint64_t term)
 {
     assert(index <= r->commit);
     if (index <= r->snapshot_index) {
@@ -388,8 +390,8 @@ static void raft_snapshot_taken(struct replica *r, uint64_t index, uint64_t term
     raft_log_cut(r, index, term);
 }
 
-static void raft_snapshot_installed(struct replica *r, uint64_t index, uint64_t term, const struct config *c,
-                                    uint64_t now_ns, struct consensus_out *out)
+void raft_snapshot_installed(struct replica *r, uint64_t index, uint64_t term, const struct config *c,
+                             uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     assert(r->role != ROLE_LEADER);
@@ -412,7 +414,7 @@ static void raft_snapshot_installed(struct replica *r, uint64_t index, uint64_t 
 
 // ---- requests ----------------------------------------------------------------------------------------------------
 
-static enum rc read_barrier(struct replica *r, uint64_t id, uint64_t now_ns, struct consensus_out *out)
+enum rc raft_op_read_barrier(struct replica *r, uint64_t id, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     enum rc rc = raft_read_barrier(r, id);
@@ -420,7 +422,7 @@ static enum rc read_barrier(struct replica *r, uint64_t id, uint64_t now_ns, str
     return rc;
 }
 
-static enum rc transfer(struct replica *r, uint64_t replica_id, uint64_t now_ns, struct consensus_out *out)
+enum rc raft_op_transfer(struct replica *r, uint64_t replica_id, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     enum rc rc = raft_transfer(r, replica_id, now_ns);
@@ -428,8 +430,8 @@ static enum rc transfer(struct replica *r, uint64_t replica_id, uint64_t now_ns,
     return rc;
 }
 
-static enum rc change_members(struct replica *r, const struct member_change *c, uint64_t now_ns,
-                              struct consensus_out *out)
+enum rc raft_op_change_members(struct replica *r, const struct member_change *c, uint64_t now_ns,
+                               struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     enum rc rc = raft_change_members(r, c, now_ns, out);
@@ -440,14 +442,14 @@ static enum rc change_members(struct replica *r, const struct member_change *c, 
     return rc;
 }
 
-static void step_down(struct replica *r, uint64_t now_ns, struct consensus_out *out)
+void raft_op_step_down(struct replica *r, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     raft_step_down(r, now_ns, out);
     raft_end(r, &was, now_ns, out);
 }
 
-static void lost_memory(struct replica *r, uint64_t now_ns, struct consensus_out *out)
+void raft_op_lost_memory(struct replica *r, uint64_t now_ns, struct consensus_out *out)
 {
     struct step_start was = raft_begin(r, out);
     // Or led until a moment ago: whom it asked when it stepped down may not have heard it.
@@ -487,7 +489,7 @@ static void status_of_peers(const struct replica *r, struct consensus_status *ou
     out->lag = r->commit - match_min;
 }
 
-static void raft_status(const struct replica *r, struct consensus_status *out)
+void raft_status(const struct replica *r, struct consensus_status *out)
 {
     const struct member *leader = r->role == ROLE_LEADER ? NULL : config_find(r->config, leader_known(r));
     *out = (struct consensus_status){
@@ -516,7 +518,7 @@ static void raft_status(const struct replica *r, struct consensus_status *out)
     }
 }
 
-static uint64_t raft_stored_by(const struct replica *r, uint32_t i)
+uint64_t raft_stored_by(const struct replica *r, uint32_t i)
 {
     assert(r->role == ROLE_LEADER);
     return i == r->lead->self ? r->durable : raft_peer(r, i)->match;
@@ -572,7 +574,7 @@ static void check_lead(const struct replica *r)
     }
 }
 
-static void raft_check(const struct replica *r)
+void raft_check(const struct replica *r)
 {
     check_log(r);
     assert(r->persisted.term <= r->hard.term);
@@ -590,39 +592,15 @@ static void raft_check(const struct replica *r)
     }
 }
 
+static struct replica *raft_create(const struct replica_start *start)
+{
+    return raft_create_with(start, raft_ops.quorum);
+}
+
 const struct consensus_ops raft_ops = {
     .name = "raft",
-    .traits = {.elects_itself = true, .commit_is_synced = true, .unit_is_chunk = false, .takes_over = true},
+    .traits = {.elects_itself = true, .commit_is_synced = true, .takes_over = true},
+    .quorum = &quorum_of_majorities,
     .create = raft_create,
-    .destroy = raft_destroy,
-    .propose = raft_propose,
-    .step = raft_step,
-    .config_appended = raft_config_appended,
-    .durable = raft_durable,
-    .hard_state_durable = raft_hard_state_durable,
-    .applied = raft_applied,
-    .deadline = raft_deadline,
-    .timeout = raft_timeout,
-    .node_alive = raft_node_alive,
-    .link_reset = raft_link_reset,
-    .link_moves = raft_link_moves,
-    .replica_unknown = raft_replica_unknown,
-    .snapshot_ended = raft_snapshot_ended,
-    .next_send = raft_next_send,
-    .sent = raft_sent,
-    .read_barrier = read_barrier,
-    .ask_lease = raft_lease_ask,
-    .lease_left = raft_lease_left,
-    .transfer = transfer,
-    .change_members = change_members,
-    .snapshot_started = raft_snapshot_started,
-    .snapshot_taken = raft_snapshot_taken,
-    .snapshot_installed = raft_snapshot_installed,
-    .epoch_granted = NULL,
-    .stored_by = raft_stored_by,
-    .step_down = step_down,
-    .status = raft_status,
-    .term_at = raft_term_at,
-    .check = raft_check,
-    .lost_memory = lost_memory,
+    RAFT_FUNCTIONS(RAFT_FILL_IN)
 };

@@ -123,6 +123,7 @@ struct replica {
     struct config *config;         // In force, cut behind its last member.
     struct config *config_before;  // Until `config` is committed; else NULL.
     struct lead *lead;             // Leader only.
+    const struct quorum *quorum;   // Of its engine (variant.h).
     uint32_t runs_count;           // In room for the next power of two.
     uint32_t node_id;
     uint16_t dead_mask;     // Members whose node is not alive, by position in `config`.
@@ -138,7 +139,7 @@ struct replica {
     uint8_t founders;       // Members there is room for in first_config.
     uint64_t first_config[];  // struct config, cut: the one it began with. Unused after a change of members.
 };
-static_assert(sizeof(struct replica) <= 216, "an idle group costs one small struct");
+static_assert(sizeof(struct replica) <= 224, "an idle group costs one small struct");
 static_assert(LIMIT_MEMBERS <= 16, "members are kept in 16-bit masks");
 
 // ---- raft.c: before and after each step --------------------------------------------------------------------------
@@ -227,7 +228,7 @@ static inline struct peer *raft_peer(const struct replica *r, uint32_t i)
 void raft_append_reply(struct replica *r, const struct consensus_msg *m, struct consensus_out *out);
 void raft_snapshot_done(struct replica *r, const struct consensus_msg *m);
 void raft_advance(struct replica *r);
-uint64_t raft_majority_index(const struct replica *r);  // The last entry that a majority of voters has on disk.
+uint64_t raft_majority_index(const struct replica *r);  // The last entry that enough voters have on disk to commit.
 void raft_next_round(struct lead *lead);
 bool raft_peer_wants(const struct replica *r, uint32_t i);
 void raft_peer_probe(struct replica *r, uint32_t i);
@@ -263,7 +264,7 @@ enum rc raft_read_barrier(struct replica *r, uint64_t id);
 void raft_reads_step(struct replica *r, struct consensus_out *out);
 bool raft_reads_ready(const struct replica *r);
 uint64_t raft_fresh_round(struct lead *lead);            // A round that no message has carried yet.
-uint64_t raft_confirmed_round(const struct replica *r);  // The newest round that a majority of voters has answered.
+uint64_t raft_confirmed_round(const struct replica *r);  // The newest round that a quorum of voters has answered.
 
 // ---- lease.c -----------------------------------------------------------------------------------------------------
 

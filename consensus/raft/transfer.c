@@ -167,15 +167,9 @@ uint64_t raft_confirmed_round(const struct replica *r)
             continue;
         }
         const struct peer *p = i == r->lead->self ? NULL : raft_peer(r, i);
-        uint64_t round = !p ? r->lead->round : p->is_regressed ? 0 : p->round_acked;
-        uint32_t at = count++;
-        for (; at > 0 && rounds[at - 1] < round; at--) {
-            rounds[at] = rounds[at - 1];
-        }
-        rounds[at] = round;
+        rounds[count++] = !p ? r->lead->round : p->is_regressed ? 0 : p->round_acked;
     }
-    assert(count > 0);  // No configuration is without a voter.
-    return rounds[count / 2];
+    return quorum_reached(r->quorum, rounds, count);
 }
 
 bool raft_reads_ready(const struct replica *r)

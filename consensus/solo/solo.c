@@ -330,8 +330,8 @@ static void solo_check(const struct replica *r)
 
 const struct consensus_ops solo_ops = {
     .name = "solo",
-    .traits = {.elects_itself = true, .commit_is_synced = true, .unit_is_chunk = false, .is_single = true,
-               .takes_over = true},
+    .traits = {.elects_itself = true, .commit_is_synced = true, .is_single = true, .takes_over = true},
+    .quorum = &quorum_of_majorities,  // Its one voter.
     .create = solo_create,
     .destroy = solo_destroy,
     .propose = solo_propose,

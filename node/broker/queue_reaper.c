@@ -414,7 +414,7 @@ void reaper_nodes_changed(struct broker *b)
         alive += host_node_is_alive(b->config.host, n->pub.node_id);
     }
     struct reaper *r = b->reaper;
-    if (alive * 2 <= map_count(&b->nodes)) {
+    if (alive < quorum_majority(map_count(&b->nodes))) {
         r->majority_since = UINT64_MAX;
     } else if (r->majority_since == UINT64_MAX) {
         r->majority_since = membership_now(b);

@@ -152,7 +152,8 @@ enum broker_queue_without broker_queue_without(const struct broker_queue *q, uin
 // The same of a group on this node, `own_id`, by what its status `s` says; true as well if that node has no
 // voter in it.
 struct consensus_status;
-bool broker_group_lives_without(const struct consensus_status *s, uint32_t node_id, uint32_t own_id,
+bool broker_group_lives_without(const struct quorum *quorum, const struct consensus_status *s,
+                                uint32_t node_id, uint32_t own_id,
                                 bool (*is_here)(void *ctx, uint32_t node_id), void *ctx);
 
 // The settings that the queue's arguments and policies give it. Spans are borrowed until the end of the turn.

@@ -14,6 +14,7 @@
 //
 // Nothing here makes anybody vote: a blank node is no member of any group before a committed configuration
 // names its ids.
+#include "metastore/meta_quorum.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
@@ -327,6 +328,7 @@ static void answer(struct cluster *n, const struct join_request *q)
         .is_former_alive = known && host_node_is_alive(n->host, known->node_id),
         .is_leading = s.role == ROLE_LEADER && s.is_ready,
         .leader = leader_name,
+        .quorum = meta_quorum(),
         .is_changing = n->is_replacing,
     };
     count_voters(&voters, s.config, &v);

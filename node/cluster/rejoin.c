@@ -471,7 +471,7 @@ static void check_group(void *ctx, struct group *g)
     struct group_check of = {.check = c, .host = group_host(g)};
     struct consensus_status s;
     group_status(g, &s);
-    c->groups += !broker_group_lives_without(&s, c->leaving, c->self, is_up, &of);
+    c->groups += !broker_group_lives_without(group_quorum(g), &s, c->leaving, c->self, is_up, &of);
 }
 
 static void check_vhost(void *ctx, struct broker_vhost *v, struct span name)

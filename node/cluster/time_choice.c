@@ -2,6 +2,7 @@
 // Each step first carries the time across any step of the own wall clock. Then it looks for a source that may
 // correct the time. Without one, the time runs on.
 #include "node/cluster/time_choice.h"
+#include "consensus/quorum.h"
 #include <assert.h>
 #include <stdlib.h>
 
@@ -75,7 +76,7 @@ static int64_t median_since(const struct walls *w, int64_t passed_ms)
 // Such a majority always includes the median.
 static bool has_majority(const struct walls *w, uint32_t clocks)
 {
-    const uint32_t majority = clocks / 2 + 1;
+    const uint32_t majority = quorum_majority(clocks);
     for (uint32_t i = 0; clocks > 1 && i + majority <= w->count; i++) {
         if (w->ms[i + majority - 1] - w->ms[i] <= TIME_AGREE_MS) {
             return true;

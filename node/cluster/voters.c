@@ -4,6 +4,7 @@
 //
 // Raft has no change that takes a vote away. Such a member is removed, and then taken in again as a learner.
 // It keeps its log meanwhile.
+#include "metastore/meta_quorum.h"
 #include "node/base/log.h"
 #include "node/base/log_names.h"
 #include "node/broker/placement/replicas.h"
@@ -73,7 +74,7 @@ static bool has_majority_without(const struct step *s, uint32_t node_id)
         up += counts &&
               (m->node_id == s->node->identity.node_id || host_node_is_alive(s->node->host, m->node_id));
     }
-    return up > voters / 2;
+    return quorum_is_available(meta_quorum(), voters, up);
 }
 
 static void demote(struct step *s, const struct member *m, const uint32_t *wanted, uint32_t count)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The cluster as this node sees it now, without asking anyone. Worker 0.
 #pragma once
+#include "metastore/meta_quorum.h"
 #include "node/mgmt/operation.h"
 
 struct cluster_view {
@@ -16,7 +17,7 @@ bool cluster_awaits_own_vote(struct mgmt *c);
 
 static inline bool cluster_has_majority(const struct cluster_view *v)
 {
-    return v->voters_up > v->voters / 2;
+    return quorum_is_available(meta_quorum(), v->voters, v->voters_up);
 }
 
 // The number of members that the configuration expects, and whether there are as many. Members that are down

@@ -112,7 +112,8 @@ static void add_member(struct scrape *s, const struct replica_name *n, const str
         voters_up += m->is_voter && is_up;
         down += !is_up;
     }
-    s->node[NODE_LEADERLESS_QUEUES] += status->leader_node == 0 || voters_up <= voters / 2;
+    s->node[NODE_LEADERLESS_QUEUES] +=
+        status->leader_node == 0 || !quorum_is_available(group_quorum(g), voters, voters_up);
     if (status->role == ROLE_LEADER) {
         const uint64_t latency_us = group_commit_latency_us(g);
         s->commit_latency_us = latency_us > s->commit_latency_us ? latency_us : s->commit_latency_us;

@@ -2,15 +2,20 @@
 #include "node/queue/queue_engine.h"
 #include "node/queue/queue.h"
 
-static const struct {
-    const char *name;
-    bool is_replicated, has_raft_members, has_epochs;
-} engines[] = {
-    [QUEUE_ENGINE_SOLO] = {.name = "solo"},
-    [QUEUE_ENGINE_RAFT] = {.name = "raft", .is_replicated = true, .has_raft_members = true},
-    [QUEUE_ENGINE_FOLLOW] = {.name = "follow", .is_replicated = true, .has_epochs = true},
-};
-enum { ENGINES = sizeof(engines) / sizeof(engines[0]) };
+static const struct consensus_ops *ops_of(enum queue_engine engine)
+{
+    const struct consensus_ops *ops = consensus_engine_at(engine - 1);
+    assert(ops != NULL);
+    return ops;
+}
+
+// Such engines have the same driver and give the same promise, so a queue can run on either.
+static bool is_same_kind(enum queue_engine a, enum queue_engine b)
+{
+    const struct engine_traits *x = &ops_of(a)->traits, *y = &ops_of(b)->traits;
+    return x->elects_itself == y->elects_itself && x->is_single == y->is_single &&
+           x->commit_is_synced == y->commit_is_synced;
+}
 
 enum queue_engine queue_engine_of(const struct queue_target *t)
 {
@@ -19,15 +24,14 @@ enum queue_engine queue_engine_of(const struct queue_target *t)
 
 const char *queue_engine_name(enum queue_engine engine)
 {
-    assert(engine != QUEUE_ENGINE_DEFAULT && (unsigned)engine < ENGINES);
-    return engines[engine].name;
+    return ops_of(engine)->name;
 }
 
 bool queue_engine_parse(struct span name, enum queue_engine *out)
 {
-    for (int i = QUEUE_ENGINE_DEFAULT + 1; i < ENGINES; i++) {
-        if (span_equal(name, span_str(engines[i].name))) {
-            *out = (enum queue_engine)i;
+    for (uint32_t i = 0; consensus_engine_at(i); i++) {
+        if (span_equal(name, span_str(consensus_engine_at(i)->name))) {
+            *out = (enum queue_engine)(i + 1);
             return true;
         }
     }
@@ -37,13 +41,28 @@ bool queue_engine_parse(struct span name, enum queue_engine *out)
 bool queue_engine_fits(enum queue_type type, enum queue_engine engine)
 {
     const struct queue_traits *traits = queue_type_traits(type);
-    return engine != QUEUE_ENGINE_DEFAULT &&
-           (engine == traits->default_engine || engine == traits->other_engine);
+    if (engine == QUEUE_ENGINE_DEFAULT) {
+        return false;
+    }
+    // A type that never changes its engine can be declared on a further one, unless it has its own driver.
+    const bool takes_further = !traits->has_driver && traits->other_engine == QUEUE_ENGINE_DEFAULT;
+    return engine == traits->default_engine || engine == traits->other_engine ||
+           (takes_further && is_same_kind(engine, traits->default_engine));
+}
+
+const struct quorum *queue_quorum(const struct queue_target *t)
+{
+    return queue_engine_quorum(queue_engine_of(t));
+}
+
+const struct quorum *queue_engine_quorum(enum queue_engine engine)
+{
+    return ops_of(engine)->quorum;
 }
 
 bool queue_is_replicated(const struct queue_target *t)
 {
-    return engines[queue_engine_of(t)].is_replicated;
+    return !ops_of(queue_engine_of(t))->traits.is_single;
 }
 
 uint32_t queue_only_node(const struct queue_target *t)
@@ -63,17 +82,17 @@ uint32_t queue_only_node(const struct queue_target *t)
 
 bool queue_has_raft_members(const struct queue_target *t)
 {
-    return engines[queue_engine_of(t)].has_raft_members;
+    return queue_is_replicated(t) && !queue_has_epochs(t);
 }
 
 bool queue_has_epochs(const struct queue_target *t)
 {
-    return engines[queue_engine_of(t)].has_epochs;
+    return !ops_of(queue_engine_of(t))->traits.elects_itself;
 }
 
 bool queue_type_is_replicated(enum queue_type type)
 {
-    return engines[queue_type_traits(type)->default_engine].is_replicated;
+    return !ops_of(queue_type_traits(type)->default_engine)->traits.is_single;
 }
 
 // A type that is not replicated by default gives the one engine that can replicate it.
@@ -101,5 +120,6 @@ const char *queue_selector_of(enum queue_engine engine)
 
 bool queue_is_selected(const struct queue_target *t, enum queue_engine selected)
 {
-    return queue_is_replicated(t) && (selected == QUEUE_ENGINE_DEFAULT || selected == queue_engine_of(t));
+    return queue_is_replicated(t) &&
+           (selected == QUEUE_ENGINE_DEFAULT || is_same_kind(selected, queue_engine_of(t)));
 }

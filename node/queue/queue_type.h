@@ -16,7 +16,8 @@ struct queue_settings;
 enum queue_type { QUEUE_QUORUM, QUEUE_CLASSIC, QUEUE_STREAM };
 enum { QUEUE_TYPES_MAX = 6 };
 
-// The values are not stored anywhere: records name an engine as consensus/consensus.h does.
+// A position in consensus/registry.c, counted from 1. It is not stored anywhere: records name an engine by
+// its name. Further engines need no constant.
 enum queue_engine { QUEUE_ENGINE_DEFAULT, QUEUE_ENGINE_SOLO, QUEUE_ENGINE_RAFT, QUEUE_ENGINE_FOLLOW };
 
 struct queue_traits {

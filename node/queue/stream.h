@@ -8,6 +8,7 @@
 // Thread: every call is made on the worker that owns the service. Callbacks run on that worker during the
 // service's turn, never from inside a call. A callback may call any function here, and may close its object.
 #pragma once
+#include "consensus/quorum.h"
 #include "node/base/limits.h"
 #include "node/base/list.h"
 #include "node/base/rc.h"
@@ -32,6 +33,8 @@ struct stream_topology {
     bool is_voter[LIMIT_VOTERS];          // False while a new replica catches up.
     bool is_online[LIMIT_VOTERS];         // Whether this node can reach the member's node.
 };
+
+const struct quorum *stream_quorum(void);  // How many of its voters a stream needs.
 
 // Returns false if this worker knows no such stream.
 MUST_USE bool stream_topology(struct stream_service *s, uint64_t stream, struct stream_topology *out);

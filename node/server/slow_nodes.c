@@ -295,7 +295,8 @@ uint64_t slow_nodes_turn(struct node *n, uint64_t now_ns)
         note_report(&s, &n->cluster.slowness.report);
         take_samples(n, &s, now_ns);
         judge(n, &s, now_ns);
-        const bool has_substitutes = n->config.steps_back_when_slow && s.whole_peers > s.members / 2;
+        const bool has_substitutes =
+            n->config.steps_back_when_slow && s.whole_peers >= quorum_majority(s.members);
         atomic_store_explicit(&n->watchdog.shared_has_substitutes, has_substitutes, memory_order_relaxed);
     }
     const struct slow_peer own = {n->cluster.identity.node_id, n->cluster.slowness.report};

@@ -92,7 +92,7 @@ enum queue_absence absent_node_queue_absence(struct session_service *s, const st
             down++;
         }
     }
-    if (stopped == 0 || 2 * (stopped + down) < voters) {
+    if (stopped == 0 || quorum_is_available(queue_quorum(q->target), voters, voters - stopped - down)) {
         return QUEUE_NOT_STOPPED;
     }
     return overdue < stopped ? QUEUE_STOPPED_LATELY : QUEUE_STOPPED_FOR_LONG;

@@ -50,13 +50,15 @@ enum broker_queue_without broker_queue_without(const struct broker_queue *q, uin
         all += is_there;
         all_here += counts;
     }
-    if (!is_member || !q->is_durable || here * 2 > voters) {
+    const struct quorum *quorum = queue_quorum(q->target);
+    if (!is_member || !q->is_durable || quorum_is_available(quorum, voters, here)) {
         return QUEUE_LIVES;
     }
-    return all_here * 2 > all ? QUEUE_LIVES_SOON : QUEUE_DIES;
+    return quorum_is_available(quorum, all, all_here) ? QUEUE_LIVES_SOON : QUEUE_DIES;
 }
 
-bool broker_group_lives_without(const struct consensus_status *s, uint32_t node_id, uint32_t own_id,
+bool broker_group_lives_without(const struct quorum *quorum, const struct consensus_status *s,
+                                uint32_t node_id, uint32_t own_id,
                                 bool (*is_here)(void *ctx, uint32_t node_id), void *ctx)
 {
     bool is_member = false;
@@ -71,7 +73,7 @@ bool broker_group_lives_without(const struct consensus_status *s, uint32_t node_
         const bool has_lost = s->regressed_at >> i & 1 || (s->is_amnesiac && m->node_id == own_id);
         here += !has_lost && m->node_id != node_id && is_here(ctx, m->node_id);
     }
-    return !is_member || here * 2 > voters;
+    return !is_member || quorum_is_available(quorum, voters, here);
 }
 
 static void telling_free(struct telling *t)

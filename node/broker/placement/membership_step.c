@@ -88,7 +88,7 @@ static bool can_remove(struct broker *b, const struct queue *q, const struct con
             up += is_up(b, m->node_id) && !is_lost_replica(q, m->replica_id);
         }
     }
-    return voters > 0 && up >= voters / 2 + 1;
+    return quorum_is_available(queue_quorum(q->pub.target), voters, up);
 }
 
 // ---- writing the record ------------------------------------------------------------------------------------------

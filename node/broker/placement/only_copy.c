@@ -23,6 +23,6 @@ bool broker_queue_is_only_on(struct broker *b, const struct broker_queue *q, uin
             remaining += votes && !(q->lost >> i & 1) && broker_node_by_id(b, m->node_id);
         }
     }
-    // Any majority can confirm a message. So if a majority is gone, the remaining voters may all lack it.
-    return is_there && q->is_durable && (remaining == 0 || (votes_there && 2 * remaining < voters));
+    const bool may_all_lack_one = !quorum_has_every_commit(queue_quorum(q->target), voters, remaining);
+    return is_there && q->is_durable && (remaining == 0 || (votes_there && may_all_lack_one));
 }

@@ -67,6 +67,11 @@ static uint32_t largest_zone(const struct group_nodes *g)
     return largest;
 }
 
+static bool survives_any_zone(const struct group_nodes *g, const struct quorum *quorum)
+{
+    return quorum_is_available(quorum, g->count, g->count - largest_zone(g));
+}
+
 // ---- the members of a queue ----
 
 struct view {
@@ -74,7 +79,7 @@ struct view {
     const struct planner_queue *queue;
     struct group_nodes members;
     struct group_nodes voters;  // With the learners, which soon vote.
-    bool has_majority;
+    bool is_available;
     bool is_steady;  // No member is being filled or removed.
     bool is_all_up;
 };
@@ -98,7 +103,7 @@ static struct view view_of(const struct planner_cluster *c, const struct planner
             v.voters.nodes[v.voters.count++] = n;
         }
     }
-    v.has_majority = up > voters / 2;
+    v.is_available = quorum_is_available(q->quorum, voters, up);
     return v;
 }
 
@@ -224,7 +229,7 @@ static enum planner_verdict reach_named(const struct view *v, struct replica_mov
 static enum planner_verdict spread_zones(const struct view *v, struct replica_move *move)
 {
     const uint32_t largest = largest_zone(&v->voters);
-    if (!v->is_steady || !v->is_all_up || largest * 2 < v->voters.count) {
+    if (!v->is_steady || !v->is_all_up || survives_any_zone(&v->voters, v->queue->quorum)) {
         return PLANNER_SETTLED;
     }
     const struct planner_node *from = NULL;
@@ -247,7 +252,7 @@ static enum planner_verdict repair(const struct view *v, struct replica_move *mo
 {
     static enum planner_verdict (*const steps[])(const struct view *, struct replica_move *) = {
         fill_vacancy, leave, grow, reach_named, spread_zones};
-    enum planner_verdict verdict = v->has_majority ? PLANNER_SETTLED : PLANNER_WAIT;
+    enum planner_verdict verdict = v->is_available ? PLANNER_SETTLED : PLANNER_WAIT;
     for (size_t i = 0; i < sizeof(steps) / sizeof(steps[0]) && verdict == PLANNER_SETTLED; i++) {
         verdict = steps[i](v, move);
     }
@@ -352,21 +357,22 @@ static uint64_t rank_by_zone(const struct group_nodes *g, const struct planner_n
     return in_zone_of(g, n, NULL);
 }
 
-uint32_t planner_spread_size(const struct planner_cluster *c)
+uint32_t planner_spread_size(const struct planner_cluster *c, const struct quorum *quorum)
 {
     struct group_nodes g = {0};
     uint32_t safe = 0;
     while (add_best(c, &g, rank_by_zone, NULL)) {
-        safe = largest_zone(&g) * 2 < g.count ? g.count : safe;
+        safe = survives_any_zone(&g, quorum) ? g.count : safe;
     }
     return safe != 0 ? safe : g.count;
 }
 
 struct new_queue {
+    const struct quorum *quorum;
     uint32_t first, size;
 };
 
-// A node that is down is chosen for the sake of its zone only while the running members stay a majority.
+// A node that is down is chosen for the sake of its zone only while the running members stay a quorum.
 static uint64_t rank_for_queue(const struct group_nodes *g, const struct planner_node *n, const void *ctx)
 {
     const struct new_queue *q = ctx;
@@ -374,20 +380,20 @@ static uint64_t rank_for_queue(const struct group_nodes *g, const struct planner
     for (uint32_t i = 0; i < g->count; i++) {
         down += !g->nodes[i]->is_up;
     }
-    const bool costs_majority = !n->is_up && down * 2 >= q->size;
-    return (uint64_t)(!n->is_named || costs_majority) << 49 | (uint64_t)(n->id != q->first) << 48 |
-           (uint64_t)costs_majority << 47 | (uint64_t)in_zone_of(g, n, NULL) << 40 |
-           (uint64_t)!n->is_up << 33 | (uint64_t)n->is_draining << 32 | n->replicas;
+    const bool costs_quorum = !n->is_up && !quorum_is_available(q->quorum, q->size, q->size - down);
+    return (uint64_t)(!n->is_named || costs_quorum) << 49 | (uint64_t)(n->id != q->first) << 48 |
+           (uint64_t)costs_quorum << 47 | (uint64_t)in_zone_of(g, n, NULL) << 40 | (uint64_t)!n->is_up << 33 |
+           (uint64_t)n->is_draining << 32 | n->replicas;
 }
 
-uint32_t planner_place(const struct planner_cluster *c, uint32_t first, uint32_t size,
-                       uint32_t out[LIMIT_VOTERS])
+uint32_t planner_place(const struct planner_cluster *c, const struct quorum *quorum, uint32_t first,
+                       uint32_t size, uint32_t out[LIMIT_VOTERS])
 {
     uint32_t staying = 0;
     for (uint32_t i = 0; i < c->count; i++) {
         staying += !c->nodes[i].is_leaving;
     }
-    const struct new_queue q = {.first = first, .size = size < staying ? size : staying};
+    const struct new_queue q = {.quorum = quorum, .first = first, .size = size < staying ? size : staying};
     return choose(c, q.size, rank_for_queue, &q, out);
 }
 
@@ -407,9 +413,9 @@ static uint64_t rank_for_vote(const struct group_nodes *g, const struct planner_
            (uint64_t)(!is_voter && !n->is_up);
 }
 
-uint32_t planner_voters(const struct planner_cluster *c, const uint32_t *voters, uint32_t voters_count,
-                        uint32_t out[LIMIT_VOTERS])
+uint32_t planner_voters(const struct planner_cluster *c, const struct quorum *quorum, const uint32_t *voters,
+                        uint32_t voters_count, uint32_t out[LIMIT_VOTERS])
 {
     const struct node_ids today = {.ids = voters, .count = voters_count};
-    return choose(c, planner_spread_size(c), rank_for_vote, &today, out);
+    return choose(c, planner_spread_size(c, quorum), rank_for_vote, &today, out);
 }

@@ -5,6 +5,7 @@
 // state, so any node reaches the same result from the same records. docs/internals/queue-membership.md has
 // the rules.
 #pragma once
+#include "consensus/quorum.h"
 #include "node/base/limits.h"
 #include <stdbool.h>
 #include <stdint.h>
@@ -48,6 +49,7 @@ struct planner_wish {
 bool planner_wishes(const struct planner_wish *wish, uint32_t node_id);
 
 struct planner_queue {
+    const struct quorum *quorum;
     uint32_t target;  // Places are added until there are this many. May be 0.
     uint32_t least;   // A leaving replica that no node could take is dropped if this many remain.
     uint32_t count;
@@ -64,7 +66,7 @@ enum planner_verdict {
     PLANNER_SETTLED,    // Nothing can be improved with the nodes that are up.
     PLANNER_MOVE,       // The move is to start now.
     PLANNER_THROTTLED,  // The move is to start once its target receives fewer copies.
-    PLANNER_WAIT,       // The queue has no majority, or a member has to be filled or removed first.
+    PLANNER_WAIT,       // The queue has no quorum, or a member has to be filled or removed first.
     PLANNER_NOWHERE,    // A replica has to leave its node, and no node can take it.
 };
 
@@ -83,11 +85,11 @@ void planner_apply(struct planner_cluster *c, struct planner_queue *q, struct re
 
 // The size of a group that is to be on all nodes. It is smaller than their number if that lets the group
 // survive the loss of any zone.
-uint32_t planner_spread_size(const struct planner_cluster *c);
+uint32_t planner_spread_size(const struct planner_cluster *c, const struct quorum *quorum);
 // Chooses up to `size` nodes for a new queue, beginning with the named ones and then `first`, unless they are
 // leaving. Returns how many.
-uint32_t planner_place(const struct planner_cluster *c, uint32_t first, uint32_t size,
-                       uint32_t out[LIMIT_VOTERS]);
+uint32_t planner_place(const struct planner_cluster *c, const struct quorum *quorum, uint32_t first,
+                       uint32_t size, uint32_t out[LIMIT_VOTERS]);
 // Chooses the voters of the metadata store. Today's `voters` stay where the zones allow it. Returns how many.
-uint32_t planner_voters(const struct planner_cluster *c, const uint32_t *voters, uint32_t voters_count,
-                        uint32_t out[LIMIT_VOTERS]);
+uint32_t planner_voters(const struct planner_cluster *c, const struct quorum *quorum, const uint32_t *voters,
+                        uint32_t voters_count, uint32_t out[LIMIT_VOTERS]);

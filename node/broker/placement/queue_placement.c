@@ -90,12 +90,12 @@ static uint32_t least_leading(struct broker *b, const struct planner_cluster *c)
     return best->id;
 }
 
-static uint32_t place_members(struct broker *b, const struct planner_cluster *c, uint32_t size,
-                              bool is_balanced, uint32_t nodes[LIMIT_VOTERS])
+static uint32_t place_members(struct broker *b, const struct planner_cluster *c, const struct quorum *quorum,
+                              uint32_t size, bool is_balanced, uint32_t nodes[LIMIT_VOTERS])
 {
     uint32_t chosen[LIMIT_VOTERS], first = 0;
     const uint32_t preferred = is_balanced && c->count > 0 ? least_leading(b, c) : b->config.node_id;
-    const uint32_t count = planner_place(c, preferred, size, chosen);
+    const uint32_t count = planner_place(c, quorum, preferred, size, chosen);
     for (uint32_t i = 1; i < count; i++) {
         first =
             is_better_first_leader(b, planner_find(c, chosen[i]), planner_find(c, chosen[first]), is_balanced)
@@ -109,12 +109,12 @@ static uint32_t place_members(struct broker *b, const struct planner_cluster *c,
 }
 
 static uint32_t initial_size(const struct broker *b, const struct planner_cluster *c, enum queue_type type,
-                             const struct queue_settings *settings)
+                             const struct quorum *quorum, const struct queue_settings *settings)
 {
     if (settings->initial_size > 0) {
         return settings->initial_size;
     }
-    return queue_type_traits(type)->starts_on_all_nodes ? planner_spread_size(c)
+    return queue_type_traits(type)->starts_on_all_nodes ? planner_spread_size(c, quorum)
                                                         : b->config.quorum_initial_size;
 }
 
@@ -130,19 +130,19 @@ uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_
         n->is_named = planner_wishes(wish, n->id);
     }
     uint32_t count = 1;
-    if (c.count > 0 &&
-        !queue_is_replicated(&(struct queue_target){.type = type, .engine = settings->engine})) {
+    const struct queue_target kind = {.type = type, .engine = settings->engine};
+    if (c.count > 0 && !queue_is_replicated(&kind)) {
         nodes[0] = op->is_exclusive ? b->config.node_id
                    : op->is_spread  ? place_in_turn(b, &c)
                                     : place_single(b, &c, is_balanced);
     } else {
         // The node that imports a queue says nothing about where its clients are, and must not get a replica
         // of each. One node declares all of a standby's copies, and must not lead them all either.
-        const uint32_t size = initial_size(b, &c, type, settings);
+        const uint32_t size = initial_size(b, &c, type, queue_quorum(&kind), settings);
         const bool has_no_home =
             op->is_spread || (op->is_imported && settings->leader_locator == QUEUE_LOCATOR_DEFAULT);
         const bool must_spread = op->copy_of != 0 || (has_no_home && size < c.count);
-        count = place_members(b, &c, size, is_balanced || must_spread, nodes);
+        count = place_members(b, &c, queue_quorum(&kind), size, is_balanced || must_spread, nodes);
     }
     free(c.nodes);
     return count;

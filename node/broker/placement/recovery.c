@@ -55,8 +55,10 @@ static void count_recorded_voters(struct broker *b, const struct queue *q, struc
 // because the metadata store grants its leader. A Raft group cannot elect one.
 static bool has_lost_majority(const struct queue *q, const struct broker_recovery *counts)
 {
-    const uint32_t twice = counts->missing * 2;
-    return queue_has_raft_members(q->pub.target) ? twice >= counts->voters : twice > counts->voters;
+    const struct quorum *quorum = queue_quorum(q->pub.target);
+    const uint32_t left = counts->voters - counts->missing;
+    return queue_has_epochs(q->pub.target) ? !quorum_has_every_commit(quorum, counts->voters, left)
+                                           : !quorum_is_available(quorum, counts->voters, left);
 }
 
 bool queue_needs_recovery(struct broker *b, const struct queue *q)

@@ -146,7 +146,8 @@ void repair_count_copies(struct broker *b, struct planner_cluster *c)
             voters += member->is_voter && !queue_member_is_filling(q, i);
             up += member->is_voter && !queue_member_is_filling(q, i) && is_up(c, member->node_id);
         }
-        if (up > voters / 2 && (has_begun || now < m->seen_at + UNCLAIMED_MS * NS_PER_MS)) {
+        if (quorum_is_available(queue_quorum(q->pub.target), voters, up) &&
+            (has_begun || now < m->seen_at + UNCLAIMED_MS * NS_PER_MS)) {
             count_move(c, q, m->move);
         }
     }

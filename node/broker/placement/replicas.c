@@ -3,6 +3,7 @@
 //
 // A queue's wanted size is the number of places in its record. A place outlives its node, so the loss of a
 // node does not lower the size, while an operator who adds or removes a member changes it.
+#include "metastore/meta_quorum.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/broker/placement/membership.h"
@@ -133,7 +134,8 @@ static enum planner_state state_of(const struct broker_queue *q, uint32_t i, boo
 
 void broker_planner_queue(struct broker *b, const struct broker_queue *q, struct planner_queue *out)
 {
-    *out = (struct planner_queue){.count = q->target->members_count,
+    *out = (struct planner_queue){.quorum = queue_quorum(q->target),
+                                  .count = q->target->members_count,
                                   .wish = broker_mirror_nodes(b, broker_queue_mirrors(q))};
     for (uint32_t i = 0; i < out->count; i++) {
         const uint32_t id = q->target->members[i].node_id;
@@ -184,7 +186,7 @@ bool broker_queue_survives_zone(struct broker *b, const struct broker_queue *q, 
         voters++;
         outside += n != NULL && is_up(b, n->node_id) && !(q->lost >> i & 1) && !span_equal(n->zone, zone);
     }
-    return outside > voters / 2;
+    return quorum_is_available(queue_quorum(q->target), voters, outside);
 }
 
 uint32_t broker_wanted_voters(struct broker *b, const struct config *config, uint32_t out[LIMIT_VOTERS])
@@ -197,7 +199,7 @@ uint32_t broker_wanted_voters(struct broker *b, const struct config *config, uin
     }
     struct planner_cluster c;
     broker_planner_cluster(b, &c);
-    const uint32_t count = planner_voters(&c, today, voters, out);
+    const uint32_t count = planner_voters(&c, meta_quorum(), today, voters, out);
     free(c.nodes);
     return count;
 }

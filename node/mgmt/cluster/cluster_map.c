@@ -142,7 +142,7 @@ static void on_queue_stats(void *ctx, struct queue_stats_table *stats)
                               .unavailable = queue_set_create()};
     m->zones = zones_create(r->mgmt);
     cluster_view_get(r->mgmt, &m->view);
-    if (m->view.voters_up > m->view.voters / 2 + 2) {
+    if (quorum_spare(meta_quorum(), m->view.voters, m->view.voters_up) >= 2) {
         m->two_losses_stop = queue_set_create();
     }
     if (m->view.nodes > 0) {

@@ -124,7 +124,7 @@ static bool are_online(struct mgmt_request *r)
     const unsigned long wanted = strtoul(request_arg(r, 0), NULL, 10);
     struct planner_cluster cluster;
     broker_planner_cluster(r->mgmt->broker, &cluster);
-    const uint32_t voters = planner_spread_size(&cluster);
+    const uint32_t voters = planner_spread_size(&cluster, meta_quorum());
     free(cluster.nodes);
     return view.nodes_up >= wanted && view.voters >= (wanted < voters ? wanted : voters);
 }

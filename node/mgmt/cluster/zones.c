@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/cluster/zones.h"
+#include "metastore/meta_quorum.h"
 #include "node/broker/placement/replicas.h"
 #include "node/mgmt/queues/queue_stats.h"
 
@@ -34,7 +35,7 @@ static bool stops_metadata(struct mgmt *c, struct span zone)
         const struct broker_node *n = broker_node_by_id(c->broker, m->node_id);
         outside += m->is_voter && n != NULL && node_is_up(c, m->node_id) && !span_equal(n->zone, zone);
     }
-    return outside <= config_voters(s.config) / 2;
+    return !quorum_is_available(meta_quorum(), config_voters(s.config), outside);
 }
 
 struct listing {

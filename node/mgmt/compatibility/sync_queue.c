@@ -114,7 +114,8 @@ static bool is_critical(struct mgmt *c, const struct broker_queue *q)
         voters += q->target->members[i].is_voter;
         others += broker_mirror_is_synchronised(q, i) && node != c->config.node_id && node_is_up(c, node);
     }
-    return others <= voters / 2 && broker_queue_mirrors(q).replicas > 1;
+    return !quorum_is_available(queue_quorum(q->target), voters, others) &&
+           broker_queue_mirrors(q).replicas > 1;
 }
 
 static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)

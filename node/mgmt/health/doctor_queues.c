@@ -62,7 +62,7 @@ static const struct rule {
     const char *when, *last_verb;
 } rules[PROBLEMS] = {
     [NEEDS_RECOVERY] = {SEVERITY_CRITICAL, CHECK_QUEUE_NEEDS_RECOVERY,
-                        "Unavailable, because most of the replicas are gone for good",
+                        "Unavailable, because too many of the replicas are gone for good",
                         "go on from the best replica that is left, giving up what only the others had",
                         .verb = "recover_queue"},
     [LOST] = {SEVERITY_CRITICAL, CHECK_QUEUE_LOST,
@@ -250,10 +250,10 @@ static enum problem why_unavailable(struct doctor *d, const struct broker_queue 
     if (queue_is_replicated(q->target) && replicas->needs_recovery && !replicas->is_moving) {
         return replicas->has_survivor ? NEEDS_RECOVERY : LOST;
     }
-    if (m->up <= m->voters / 2) {
+    if (!quorum_is_available(queue_quorum(q->target), m->voters, m->up)) {
         return is_only_on_blank_node(d, q) ? BLOCKS_REPLACEMENT : DOWN;
     }
-    if (m->writing <= m->voters / 2) {
+    if (!quorum_can_commit(queue_quorum(q->target), m->voters, m->writing)) {
         return STALLED;
     }
     if (has_leader || m->has_hidden) {
@@ -362,7 +362,9 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     const bool is_replicated = queue_is_replicated(q->target);
     const uint64_t *dropped = s.values + STAT_DROPPED;
     const bool lacks_a_member = m.up < m.voters || (is_replicated && m.has_absent_learner);
-    note_if(e, NO_SPARE, q, lacks_a_member && m.up == m.voters / 2 + 1);
+    const struct quorum *quorum = queue_quorum(q->target);
+    const bool three_have_a_spare = quorum_spare(quorum, SAFE_REPLICAS, SAFE_REPLICAS) > 0;
+    note_if(e, NO_SPARE, q, lacks_a_member && quorum_spare(quorum, m.voters, m.up) == 0);
     note_if(e, FULL, q, is_full(q, &s));
     note_if(e, LOST_MESSAGES, q, dropped[QUEUE_DROP_DAMAGED] > 0 || stream_has(e, q, "streams_with_losses"));
     note_if(e, DAMAGED_REPLICA, q, stream_has(e, q, "damaged_streams"));
@@ -372,10 +374,10 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     note_if(e, SHORT, q, is_replicated && is_short(q, &replicas));
     const bool is_mirrored = check_mirrors(e, q, &m);
     note_if(e, FEW_REPLICAS, q,
-            is_replicated && !is_mirrored && replicas.wanted < SAFE_REPLICAS &&
+            is_replicated && !is_mirrored && replicas.wanted < SAFE_REPLICAS && three_have_a_spare &&
                 d->view.nodes >= SAFE_REPLICAS);
     note_if(e, FEW_VOTERS, q,
-            q->non_voters != 0 && m.voters < SAFE_REPLICAS && !m.has_learner &&
+            q->non_voters != 0 && m.voters < SAFE_REPLICAS && !m.has_learner && three_have_a_spare &&
                 d->view.nodes >= SAFE_REPLICAS);
     note_if(e, POLICY_TIE, q, broker_queue_has_policy_tie(q));
     note_if(e, PAUSED, q, s.values[STAT_PAUSED_UNTIL_MS] != 0);

@@ -2,8 +2,8 @@
 // Would stopping this node cost a group its majority (operator-plane §5.5)? check_if_node_is_quorum_critical asks once,
 // await_online_quorum_plus_one until the answer is no.
 //
-// Each worker looks at its groups in turn: critical is one with a voter here of whose n voters no more than
-// n/2 + 1 are up. Another node that is in maintenance mode is about to stop, and does not count as up.
+// Each worker looks at its groups in turn: critical is one with a voter here whose engine can spare none of the
+// voters that are up. Another node that is in maintenance mode is about to stop, and does not count as up.
 // A cluster of one node and a node in maintenance mode pass. Asked of the node concerned: its
 // own view counts.
 //
@@ -82,7 +82,8 @@ static bool stays_up(const struct critical *c, const struct host *host, uint32_t
     return host_node_is_alive(host, node_id);
 }
 
-static void judge(struct critical *c, uint64_t group, const struct member *members, uint32_t count, const struct host *host)
+static void judge(struct critical *c, uint64_t group, const struct quorum *quorum, const struct member *members,
+                  uint32_t count, const struct host *host)
 {
     const uint32_t self = c->request->mgmt->config.node_id;
     uint32_t voters = 0, up = 0;
@@ -92,7 +93,7 @@ static void judge(struct critical *c, uint64_t group, const struct member *membe
         up += m->is_voter && (m->node_id == self || stays_up(c, host, m->node_id));
         votes_here |= m->is_voter && m->node_id == self;
     }
-    if (votes_here && up <= voters / 2 + 1) {
+    if (votes_here && quorum_spare(quorum, voters, up) <= 0) {
         add_group(c, group);
     }
 }
@@ -102,7 +103,8 @@ static void look_at_queue(void *ctx, const struct broker_queue *q)
 {
     struct critical *c = ctx;
     if (queue_has_epochs(q->target)) {
-        judge(c, q->target->group, q->target->members, q->target->members_count, c->request->mgmt->config.host);
+        judge(c, q->target->group, queue_quorum(q->target), q->target->members, q->target->members_count,
+              c->request->mgmt->config.host);
     }
 }
 
@@ -117,7 +119,7 @@ static void look_at_group(void *ctx, struct group *g)
     struct consensus_status s;
     group_status(g, &s);
     if (group_can_replicate(g)) {
-        judge(ctx, group_id(g), s.config->members, s.config->count, group_host(g));
+        judge(ctx, group_id(g), group_quorum(g), s.config->members, s.config->count, group_host(g));
     }
 }
 
@@ -394,7 +396,7 @@ static void look_at_followers(void *ctx, struct group *g)
             bytes_left += bytes;
         }
     }
-    if (ready <= config_voters(s.config) / 2) {
+    if (!quorum_is_available(group_quorum(g), config_voters(s.config), ready)) {
         add_group(c, group_id(g));
         c->behind.bytes_left += bytes_left;
     }

@@ -320,18 +320,18 @@ void queue_stats_destroy(struct queue_stats_table *t)
 
 // ---- Collecting ----
 
-// How many more voters could be lost while a majority remains, if that node were down. Negative without a
-// majority.
+// How many more voters could be lost while a quorum remains, if that node were down. Negative without a
+// quorum.
 static int spare_voters(struct mgmt *c, const struct broker_queue *q, uint32_t node_id)
 {
-    int voters = 0, up = 0;
+    uint32_t voters = 0, up = 0;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         if (!((q->joining | q->non_voters | q->filling | q->vacant) >> i & 1)) {
             voters++;
             up += q->target->members[i].node_id != node_id && node_is_up(c, q->target->members[i].node_id);
         }
     }
-    return up - (voters / 2 + 1);
+    return quorum_spare(queue_quorum(q->target), voters, up);
 }
 
 bool queue_has_majority_without(struct mgmt *c, const struct broker_queue *q, uint32_t node_id)

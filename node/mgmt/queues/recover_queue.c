@@ -59,12 +59,12 @@ static void retry(struct recovery *v, void (*step)(void *ctx), const char *waiti
 
 // ---- the answer ----
 
-// Half of the voters share a member with every majority, so they hold every commit.
 static void put_risk(const struct recovery *v, const struct broker_queue *q, struct buf *out)
 {
     const char *node = node_name_of(v->request->mgmt, v->how.survivor);
-    if (v->how.voters > 0 && v->how.missing * 2 <= v->how.voters) {
-        buf_printf(out, "No confirmed message is lost, because half of the voting replicas have survived.");
+    const uint32_t left = v->how.voters - v->how.missing;
+    if (left > 0 && quorum_has_every_commit(queue_quorum(q->target), v->how.voters, left)) {
+        buf_printf(out, "No confirmed message is lost, because enough voting replicas have survived.");
     } else if (queue_type_traits(q->type)->is_log) {
         buf_printf(out,
                    "Confirmed messages and stored offsets that had not reached %s may be lost. New messages "

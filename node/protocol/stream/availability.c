@@ -19,7 +19,7 @@ enum availability client_availability(const struct stream_client *c, uint64_t st
         online += topology.is_voter[i] && topology.is_online[i];
         has_leader |= topology.is_online[i] && topology.member_nodes[i] == topology.leader_node;
     }
-    if (voters > 0 && online <= voters / 2) {
+    if (voters > 0 && !quorum_is_available(stream_quorum(), voters, online)) {
         return online == 0 ? LACKS_REPLICAS : LACKS_MAJORITY;
     }
     return has_leader ? AVAILABLE : LACKS_LEADER;

@@ -75,7 +75,7 @@ enum queue_reach queue_reach_of(struct queue_service *q, const struct queue_targ
     if (t->is_damaged) {
         return QUEUE_UNREACHABLE;
     }
-    if (2 * up > voters) {
+    if (quorum_is_available(queue_quorum(t), voters, up)) {
         return QUEUE_REACHABLE;
     }
     return is_awaited ? QUEUE_AWAITED : queue_is_replicated(t) ? QUEUE_REACHABLE : QUEUE_UNREACHABLE;

@@ -188,7 +188,7 @@ static bool has_working_majority(const struct side *side)
         voters += m->is_voter;
         working += m->is_voter && !queue_node_is_down(q, m->node_id) && !queue_node_is_stalled(q, m->node_id);
     }
-    return 2 * working > voters;
+    return quorum_is_available(queue_quorum(&side->target), voters, working);
 }
 
 // If neither of two replicated queues has a majority, this node may be cut off, and waiting costs nothing.

@@ -12,7 +12,7 @@ bool queue_majority_is_heard(struct queue_service *q, const struct queue_target 
         voters += m->is_voter;
         heard += m->is_voter && host_node_is_alive(q->config.host, m->node_id);
     }
-    return 2 * heard > voters;
+    return quorum_is_available(queue_quorum(t), voters, heard);
 }
 
 static bool is_unheard(const struct host *host, const struct queue_link *l)

@@ -208,6 +208,6 @@ bool queue_standby_log_end(struct queue_service *q, const struct queue_target *t
         return false;
     }
     *end = (struct queue_log_end){.term = group_last_term(r->handle), .index = s.last};
-    *quorum = voters / 2 + 1;
+    *quorum = quorum_needed(queue_quorum(t), voters);
     return end->term != 0;
 }

@@ -435,6 +435,7 @@ enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_sp
     r->owner = spec->owner;
     r->group = spec->target.group;
     const struct queue_traits *traits = queue_type_traits(spec->target.type);
+    const bool can_change = traits->other_engine != QUEUE_ENGINE_DEFAULT;
     const bool may_be_single = !queue_type_is_replicated(spec->target.type);
     r->is_founded_single = may_be_single && spec->target.members_count == 1;
     r->wants_single = !queue_is_replicated(&spec->target);
@@ -444,9 +445,10 @@ enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_sp
     q->metrics.replicas++;
     struct group_spec group = {
         .group = r->group,
-        // The log decides, because the record may be older than it after a crash. The leader then follows the record.
-        .engine = queue_engine_name(may_be_single ? traits->other_engine : traits->default_engine),
-        .engine_if_alone = queue_engine_name(traits->default_engine),
+        // Between a type's two engines the log decides, because the record may be older than it after a crash. The leader
+        // then follows the record.
+        .engine = queue_engine_name(can_change ? traits->other_engine : queue_engine_of(&spec->target)),
+        .engine_if_alone = can_change ? queue_engine_name(traits->default_engine) : NULL,
         .replica_id = spec->replica_id,
         .recovered = spec->recovered,
         .fsm = queue_replica_fsm_ops(),

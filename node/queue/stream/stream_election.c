@@ -181,7 +181,7 @@ static void depose(struct stream_replica *r, struct stream_election *e)
         against += g->members[i].is_voter && (node == own || complains || is_gone);
         is_first &= !complains || node > own;
     }
-    if (against > voters / 2 && (is_first || now >= e->began_ns + REPEAT_NS)) {
+    if (quorum_can_elect(stream_quorum(), voters, against) && (is_first || now >= e->began_ns + REPEAT_NS)) {
         RARE_BRANCH(stream_leader_is_deposed);
         stream_fence(r->stream, 0, false);
     }
@@ -230,7 +230,8 @@ static void warn_of_wait(struct stream_replica *r, const struct voter_report *re
         reported += reports[i].standing == VOTER_COMPLETE || reports[i].standing == VOTER_INCOMPLETE;
         complete += reports[i].standing == VOTER_COMPLETE;
     }
-    if (reported > voters / 2 && complete <= voters / 2) {
+    if (quorum_can_elect(stream_quorum(), voters, reported) &&
+        !quorum_can_elect(stream_quorum(), voters, complete)) {
         log_warning(STREAM_FORMAT
                     " waits for an absent replica, because a running one may have lost confirmed "
                     "messages. Start the absent node, or accept that risk with restart_stream",
@@ -258,7 +259,7 @@ static bool is_best_without_stalled(const struct voter_report *reports, uint32_t
         others[i] = stalled_mask >> i & 1 ? (struct voter_report){.standing = VOTER_SILENT} : reports[i];
     }
     return !(stalled_mask >> own & 1) &&
-           leader_choice_judge(others, voters, own, CHOICE_RISK_NONE) == VOTER_SHOULD_LEAD;
+           leader_choice_judge(stream_quorum(), others, voters, own, CHOICE_RISK_NONE) == VOTER_SHOULD_LEAD;
 }
 
 static void choose(struct stream_replica *r, struct stream_election *e)
@@ -295,7 +296,7 @@ static void choose(struct stream_replica *r, struct stream_election *e)
         voters++;
     }
     assert(own < voters);
-    if (gone > voters / 2) {
+    if (!quorum_has_every_commit(stream_quorum(), voters, voters - gone)) {
         warn_of_lost_majority(r);  // They may have committed chunks that no other replica has.
         return;
     }
@@ -303,7 +304,7 @@ static void choose(struct stream_replica *r, struct stream_election *e)
     const enum choice_risk risk = g->is_forced ? CHOICE_RISK_ANY
                                   : is_synced  ? CHOICE_RISK_NONE
                                                : CHOICE_RISK_POWER_LOSS;
-    const enum voter_verdict verdict = leader_choice_judge(reports, voters, own, risk);
+    const enum voter_verdict verdict = leader_choice_judge(stream_quorum(), reports, voters, own, risk);
     uint64_t due_ns = e->began_ns + grace_ns;
     if (is_stalled_here(r) && voters > 1) {
         due_ns = e->began_ns + STALLED_CHOICE_NS;
@@ -317,7 +318,7 @@ static void choose(struct stream_replica *r, struct stream_election *e)
     } else if (r->service->now_ns < due_ns) {
         replica_wake_at(r, due_ns);
     } else {
-        claim(r, voters - gone <= voters / 2);
+        claim(r, !quorum_can_commit(stream_quorum(), voters, voters - gone));
     }
 }
 

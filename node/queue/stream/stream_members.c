@@ -69,7 +69,8 @@ static bool have_others_caught_up(const struct stream_replica *r, uint32_t posit
         voters += g->members[i].is_voter && i != position;
         near += g->members[i].is_voter && i != position && is_near(r, i, lag);
     }
-    return is_removal ? near > voters / 2 : can_succeed(r, position) && is_near(r, position, lag);
+    return is_removal ? quorum_can_commit(stream_quorum(), voters, near)
+                      : can_succeed(r, position) && is_near(r, position, lag);
 }
 
 static void begin_pause(struct stream_replica *r, uint32_t position, bool is_removal)
@@ -135,7 +136,7 @@ static bool has_majority(const struct stream_replica *r, bool counts_absent)
         voters += g->members[i].is_voter;
         counted += g->members[i].is_voter && (counts_absent ? !node.is_retired : node.is_alive);
     }
-    return counted > voters / 2;
+    return quorum_is_available(stream_quorum(), voters, counted);
 }
 
 // A stream that is choosing its leader counts too, because the choice may need this replica's report.

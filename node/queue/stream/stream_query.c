@@ -181,7 +181,7 @@ static struct verdict judge_delete(const struct stream_query *q, const struct st
     if (voters == 0) {
         return (struct verdict){RC_INVALID, "the last replica cannot be deleted"};
     }
-    return (struct verdict){running > voters / 2 ? RC_PENDING : RC_CONFLICT,
+    return (struct verdict){quorum_is_available(stream_quorum(), voters, running) ? RC_PENDING : RC_CONFLICT,
                             "too few of the other replicas are running to form a majority"};
 }
 

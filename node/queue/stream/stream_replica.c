@@ -253,7 +253,7 @@ static void on_opened(void *ctx, enum rc rc, const struct term_run *runs, uint32
                                   .runs_count = runs_count};
     config_of(&r->stream->grant, &start.config);
     r->ops = consensus_engine(queue_engine_name(queue_type_traits(QUEUE_STREAM)->default_engine));
-    assert(r->ops != NULL && !r->ops->traits.elects_itself && r->ops->traits.unit_is_chunk);
+    assert(r->ops != NULL && !r->ops->traits.elects_itself);
     r->engine = r->ops->create(&start);
     r->engine_base = log->base;
     r->epoch = 0;

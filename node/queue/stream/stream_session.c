@@ -127,7 +127,7 @@ static bool session_is_led(const struct queue_session *session)
         voters += topology.is_voter[i];
         online += topology.is_voter[i] && topology.is_online[i];
     }
-    return 2 * online > voters;
+    return quorum_is_available(stream_quorum(), voters, online);
 }
 
 static void session_pause(struct queue_session *session, bool is_paused)

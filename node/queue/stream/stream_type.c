@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/base/feature.h"
-#include "node/queue/queue_type.h"
+#include "node/queue/queue_engine.h"
+#include "node/queue/stream.h"
 #include "node/queue/stream/stream_session_arguments.h"
 
 // The order in which RabbitMQ compares its arguments. A new one needs only its row in policy_keys.c.
@@ -28,3 +29,8 @@ const struct queue_traits stream_traits = {
     .consumer_arguments = consumer_arguments,
     .check_consumer_arguments = stream_session_arguments_check,
 };
+
+const struct quorum *stream_quorum(void)
+{
+    return queue_engine_quorum(stream_traits.default_engine);
+}

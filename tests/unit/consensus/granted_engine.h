@@ -299,7 +299,8 @@ static void granted_check(const struct replica *r)
 }
 static const struct consensus_ops granted_ops = {
     .name = "granted",
-    .traits = {.elects_itself = false, .commit_is_synced = false, .unit_is_chunk = false},
+    .traits = {.elects_itself = false, .commit_is_synced = false},
+    .quorum = &quorum_of_majorities,
     .create = granted_create,
     .destroy = granted_destroy,
     .propose = granted_propose,

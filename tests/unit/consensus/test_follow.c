@@ -162,7 +162,7 @@ static const struct {
 
 START_TEST(a_voter_leads_only_with_proof_or_when_nobody_is_left_to_wait_for)
 {
-    ck_assert_int_eq(leader_choice_judge(elections[_i].voters, 3, 0, elections[_i].risk),
+    ck_assert_int_eq(leader_choice_judge(follow_ops.quorum, elections[_i].voters, 3, 0, elections[_i].risk),
                      elections[_i].verdict);
 }
 END_TEST

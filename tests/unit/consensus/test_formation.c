@@ -176,6 +176,7 @@ static enum admission admit(bool is_leading, uint32_t voters, uint32_t up, char 
     struct admission_view v = {.is_known = true,
                                .is_leading = is_leading,
                                .leader = is_leading ? NULL : "b@x",
+                               .quorum = &quorum_of_majorities,
                                .voters = voters,
                                .voters_up = up,
                                .missing = "c@x"};
@@ -192,7 +193,7 @@ START_TEST(a_lost_member_is_replaced_by_the_leader_with_a_majority_and_by_nobody
     ck_assert_int_eq(admit(true, 2, 1, reason), ADMISSION_WAIT);
     ck_assert_int_eq(admit(true, 5, 3, reason), ADMISSION_REPLACE);
     ck_assert_int_eq(admit(false, 3, 3, reason), ADMISSION_ASK);
-    struct admission_view v = {.is_known = true, .voters = 3, .voters_up = 2, .missing = ""};
+    struct admission_view v = {.is_known = true, .quorum = &quorum_of_majorities, .voters = 3, .voters_up = 2, .missing = ""};
     ck_assert_int_eq(formation_admit(&v, reason), ADMISSION_WAIT);  // No leader.
     v.is_leading = v.is_former_alive = true;
     ck_assert_int_eq(formation_admit(&v, reason), ADMISSION_WAIT);
@@ -307,7 +308,7 @@ static bool step_join(struct world *w, int me, int via)
     struct admission_view v = {.is_known = w->known_store[c][me] != 0,
                                .is_same_store = w->known_store[c][me] == w->node[me].store + 1,
                                .is_leading = w->is_voter[c][via] && is_member_up(w, c, via),
-                               .voters = voters, .voters_up = up, .missing = ""};
+                               .quorum = &quorum_of_majorities, .voters = voters, .voters_up = up, .missing = ""};
     char reason[FORMATION_REASON_BYTES];
     switch (formation_admit(&v, reason)) {
     case ADMISSION_NEW:

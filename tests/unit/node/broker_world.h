@@ -244,11 +244,6 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
     (void)q, (void)group, (void)info, (void)status;
     return false;
 }
-const struct member *config_find_node(const struct config *c, uint32_t node_id)
-{
-    (void)c, (void)node_id;
-    return NULL;
-}
 void group_status(const struct group *g, struct consensus_status *out)
 {
     (void)g;
@@ -261,23 +256,6 @@ void group_status(const struct group *g, struct consensus_status *out)
                                      .level_at = ~world.behind_at,
                                      .commit = world.is_slow ? world.config.index - 1 : world.config.index,
                                      .config = &world.config};
-}
-const struct member *config_find(const struct config *c, uint64_t replica_id)
-{
-    for (uint32_t i = 0; i < c->count; i++) {
-        if (c->members[i].replica_id == replica_id) {
-            return &c->members[i];
-        }
-    }
-    return NULL;
-}
-uint32_t config_voters(const struct config *c)
-{
-    uint32_t n = 0;
-    for (uint32_t i = 0; i < c->count; i++) {
-        n += c->members[i].is_voter;
-    }
-    return n;
 }
 enum rc group_change_members(struct group *g, const struct member_change *m)
 {

@@ -171,10 +171,6 @@ enum rc group_snapshot(struct group *g)
 {
     return RC_BUSY;
 }
-const struct member *config_find_node(const struct config *c, uint32_t node_id)
-{
-    return NULL;
-}
 void group_wake(struct group *g)
 {
 }

@@ -529,7 +529,7 @@ static bool group_lives_without(uint32_t node_id)
 {
     struct consensus_status s;
     group_status((struct group *)(void *)&world, &s);
-    return broker_group_lives_without(&s, node_id, A, is_up, NULL);
+    return broker_group_lives_without(&quorum_of_majorities, &s, node_id, A, is_up, NULL);
 }
 
 START_TEST(a_group_lives_without_a_voter_while_the_others_are_a_majority)

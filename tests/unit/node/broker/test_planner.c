@@ -7,6 +7,8 @@
 #include <check.h>
 #include <string.h>
 
+#define MAJORITY (&quorum_of_majorities)
+
 // ---- fixture ----
 
 enum { NODES_MAX = 12, GONE = 100, SEEDS = 3000, QUEUES = 24 };
@@ -33,7 +35,7 @@ static struct planner_node *node(uint32_t id)
 // One place for each digit, which is its node. An underscore is a vacant place.
 static struct planner_queue queue_on(const char *digits)
 {
-    struct planner_queue q = {.least = 3, .count = (uint32_t)strlen(digits)};
+    struct planner_queue q = {.quorum = MAJORITY, .least = 3, .count = (uint32_t)strlen(digits)};
     for (uint32_t i = 0; i < q.count; i++) {
         q.places[i] = digits[i] == '_' ? (struct planner_place){.node = GONE + i, .state = PLANNER_VACANT}
                                        : (struct planner_place){.node = (uint32_t)(digits[i] - '0')};
@@ -212,7 +214,7 @@ START_TEST(a_group_on_all_nodes_is_smaller_if_a_zone_would_hold_half_of_it)
                  {"aabc", 3}, {"aabb", 4}, {"aaaaa", 5}, {"aaaaabbc", 5}, {"aaabbbccc", 7}};
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
         zones(cases[i].zones);
-        ck_assert_msg(planner_spread_size(&cluster) == cases[i].size, "%s", cases[i].zones);
+        ck_assert_msg(planner_spread_size(&cluster, MAJORITY) == cases[i].size, "%s", cases[i].zones);
     }
 }
 END_TEST
@@ -222,10 +224,10 @@ START_TEST(a_new_queue_takes_a_zone_that_is_down_only_while_it_keeps_a_majority)
     zones("aabbcc");
     uint32_t chosen[LIMIT_VOTERS];
     node(5)->is_up = node(6)->is_up = false;
-    ck_assert_uint_eq(planner_place(&cluster, 2, 3, chosen), 3);
+    ck_assert_uint_eq(planner_place(&cluster, MAJORITY, 2, 3, chosen), 3);
     ck_assert(chosen[0] == 2 && chosen[1] == 3 && chosen[2] == 5);
     node(3)->is_up = node(4)->is_up = false;
-    ck_assert_uint_eq(planner_place(&cluster, 2, 3, chosen), 3);
+    ck_assert_uint_eq(planner_place(&cluster, MAJORITY, 2, 3, chosen), 3);
     ck_assert(chosen[0] == 2 && chosen[1] == 3 && chosen[2] == 1);
 }
 END_TEST
@@ -234,10 +236,10 @@ START_TEST(voters_stay_where_the_zones_allow_it_and_leave_a_leaving_node)
 {
     zones("aaabc");
     uint32_t chosen[LIMIT_VOTERS];
-    ck_assert_uint_eq(planner_voters(&cluster, (const uint32_t[]){3, 4}, 2, chosen), 3);
+    ck_assert_uint_eq(planner_voters(&cluster, MAJORITY, (const uint32_t[]){3, 4}, 2, chosen), 3);
     ck_assert(chosen[0] == 3 && chosen[1] == 4 && chosen[2] == 5);
     node(3)->is_leaving = true;
-    ck_assert_uint_eq(planner_voters(&cluster, (const uint32_t[]){3, 4, 5}, 3, chosen), 3);
+    ck_assert_uint_eq(planner_voters(&cluster, MAJORITY, (const uint32_t[]){3, 4, 5}, 3, chosen), 3);
     ck_assert(chosen[0] == 4 && chosen[1] == 5 && chosen[2] == 1);
 }
 END_TEST
@@ -274,7 +276,7 @@ static bool has_place_on(const struct planner_queue *q, uint32_t node_id)
 
 static struct planner_queue draw_queue(struct rng *rng)
 {
-    struct planner_queue q = {.least = 3};
+    struct planner_queue q = {.quorum = MAJORITY, .least = 3};
     const uint32_t size = 1 + below(rng, cluster.count < LIMIT_VOTERS ? cluster.count : LIMIT_VOTERS);
     while (q.count < size) {
         const uint32_t id = 1 + below(rng, cluster.count);
@@ -375,12 +377,13 @@ START_TEST(new_groups_survive_any_zone_whenever_a_group_of_their_size_can)
         rng_seed(&rng, seed);
         draw_cluster(&rng);
         uint32_t chosen[LIMIT_VOTERS];
-        uint32_t count = planner_place(&cluster, 1 + below(&rng, cluster.count), 1 + below(&rng, 7), chosen);
+        uint32_t count =
+            planner_place(&cluster, MAJORITY, 1 + below(&rng, cluster.count), 1 + below(&rng, 7), chosen);
         ck_assert_msg(!can_survive_any_zone(count) || survives_any_zone(chosen, count), "seed %lu", seed);
         uint32_t voters[LIMIT_VOTERS];
-        count = planner_voters(&cluster, chosen, count, voters);
+        count = planner_voters(&cluster, MAJORITY, chosen, count, voters);
         ck_assert_msg(!can_survive_any_zone(3) || survives_any_zone(voters, count), "seed %lu", seed);
-        ck_assert_uint_eq(planner_voters(&cluster, voters, count, chosen), count);
+        ck_assert_uint_eq(planner_voters(&cluster, MAJORITY, voters, count, chosen), count);
         uint32_t difference = 0;
         for (uint32_t i = 0; i < count; i++) {
             difference ^= 1u << voters[i] ^ 1u << chosen[i];
