@@ -168,6 +168,9 @@ static void put_json(struct buf *line, const struct event *e)
     if (e->actor) {
         put_field(line, "domain", span_str("audit"));
         put_field(line, "user", e->actor->user);
+        put_field(line, "account", e->actor->account);
+        put_field(line, "login", e->actor->login);
+        put_field(line, "uid", e->actor->uid);
         put_field(line, "via", span_str(e->actor->via));
         put_field(line, "address", span_str(e->actor->address ? e->actor->address : ""));
         put_field(line, "action", span_str(e->action));
@@ -237,6 +240,23 @@ void log_write(enum log_level level, const char *format, ...)
     emit(&(struct event){.level = level, .message = message});
 }
 
+static void put_actor(struct buf *text, const struct log_actor *actor)
+{
+    const struct span name = actor->user.len > 0 ? actor->user : actor->account;
+    buf_printf(text, "%s", actor->user.len > 0 ? "user " : name.len > 0 ? "account " : "operator");
+    if (name.len > 0) {
+        escape_json(text, name);
+    }
+    if (actor->uid.len > 0) {
+        buf_printf(text, " (uid %.*s)", (int)actor->uid.len, (const char *)actor->uid.ptr);
+    }
+    if (actor->login.len > 0) {
+        buf_printf(text, ", logged in as ");
+        escape_json(text, actor->login);
+        buf_u8(text, ',');
+    }
+}
+
 void log_audit(const struct log_actor *actor, const char *failure, const char *format, ...)
 {
     if (log_level_now > LOG_INFO) {
@@ -248,10 +268,8 @@ void log_audit(const struct log_actor *actor, const char *failure, const char *f
     vsnprintf(action, sizeof(action), format, args);
     va_end(args);
     struct buf text = {0};
-    buf_printf(&text, "audit: %s", actor->user.len > 0 ? "user " : "operator");
-    if (actor->user.len > 0) {
-        escape_json(&text, actor->user);
-    }
+    buf_printf(&text, "audit: ");
+    put_actor(&text, actor);
     buf_printf(&text, " via %s", actor->via);
     if (actor->address) {
         buf_printf(&text, " (%s)", actor->address);

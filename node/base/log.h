@@ -43,6 +43,9 @@ struct log_actor {
     struct span user;     // Empty for an operator at the command line.
     const char *via;      // "warrenctl", "HTTP", "AMQP 0-9-1", "Stream"
     const char *address;  // The client's address or connection name; may be NULL.
+    // For an operator: the account that ran the command, the one that had logged in if that is another, and
+    // the user id in decimal. Each is empty if it is not known.
+    struct span account, login, uid;
 };
 void log_audit(const struct log_actor *actor, const char *failure, const char *format, ...)
     __attribute__((format(printf, 3, 4)));

@@ -8,6 +8,7 @@
 #include "node/mgmt/fields.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
+#include <stdio.h>
 
 enum { AUDIT_VALUE_MAX_BYTES = 300 };
 
@@ -123,7 +124,10 @@ static bool describe_request(struct mgmt_request *r, struct buf *line)
 {
     bool has_hidden = false;
     json_t *args = json_object_get(r->request, "args"), *options = json_object_get(r->request, "options");
-    buf_printf(line, "%s", r->op->name);
+    buf_printf(line, "%s", r->op->audit_name ? r->op->audit_name : r->op->name);
+    if (r->op->audit_name && strcmp(r->op->audit_name, r->op->name) != 0) {
+        return false;  // The arguments of a step are not those of its command.
+    }
     for (size_t i = 0; i < json_array_size(args); i++) {
         const struct span name = mgmt_usage_arg(r->op->usage, i);
         if (span_equal(name, span_str("PASSWORD")) || span_equal(name, span_str("VALUE"))) {
@@ -132,6 +136,9 @@ static bool describe_request(struct mgmt_request *r, struct buf *line)
         } else {
             add_value(line, json_array_get(args, i));
         }
+    }
+    if (r->op->audit_name && json_is_string(json_object_get(r->request, "queue"))) {
+        add_value(line, json_object_get(r->request, "queue"));
     }
     const char *usage = r->op->usage;
     for (struct mgmt_usage_item item; mgmt_usage_next(&usage, &item);) {
@@ -155,22 +162,40 @@ static bool describe_request(struct mgmt_request *r, struct buf *line)
     return has_hidden;
 }
 
+static bool is_audited(const struct mgmt_op *op)
+{
+    return op->audit_name || (op->flags & (MGMT_CHANGES | MGMT_INTERNAL)) == MGMT_CHANGES;
+}
+
+static struct span account_part(struct mgmt_request *r, const char *key)
+{
+    const struct span text = json_bytes(json_object_get(json_object_get(r->request, "account"), key));
+    return span_of(text.ptr, text.len < AUDIT_VALUE_MAX_BYTES ? text.len : AUDIT_VALUE_MAX_BYTES);
+}
+
 void access_audit(struct mgmt_request *r, json_t *answer)
 {
-    if (!r->op || (r->op->flags & (MGMT_CHANGES | MGMT_INTERNAL)) != MGMT_CHANGES ||
-        json_object_get(answer, "restarting")) {
+    if (!r->op || !is_audited(r->op) || json_object_get(answer, "restarting")) {
         return;
     }
     if (json_is_true(json_object_get(answer, "is_continued")) && answer_is_ok(answer)) {
-        return;  // The request that began it has been logged.
+        return;  // Another request of the same command has the line.
     }
     json_t *caller = json_object_get(r->request, "caller");
     const char *via = json_string_value(json_object_get(caller, "via"));
     const char *origin = json_string_value(json_object_get(caller ? caller : r->request, "address"));
     const char *error = json_string_value(json_object_get(answer, "error"));
     const bool is_ok = answer_is_ok(answer);
-    const struct log_actor actor = {
-        .user = request_user(r), .via = via ? via : "warrenctl", .address = origin};
+    struct log_actor actor = {.user = request_user(r), .via = via ? via : "warrenctl", .address = origin};
+    char uid[24] = "";
+    if (!caller) {
+        if (json_is_integer(json_object_get(r->request, "uid"))) {
+            snprintf(uid, sizeof(uid), "%u", (unsigned)number_or(r->request, "uid", 0));
+        }
+        actor.account = account_part(r, "name");
+        actor.login = account_part(r, "login");
+        actor.uid = span_str(uid);
+    }
     struct buf action = {0};
     const char *cause = json_string_value(json_object_get(answer, "cause"));
     // The reason why a value is invalid may quote it. The value of a parameter may also come in the body.

@@ -68,6 +68,9 @@ struct mgmt_op {
     // The line printed before the result, or NULL. {0} to {9} stand for arguments, {node} for the node's
     // name, and {vhost} or any other {name} for that option.
     const char *banner;
+    // Has an operation written to the audit log although it is internal or changes nothing, because it hands
+    // out secrets or is the decisive step of a command that runs inside warrenctl. The line has this name.
+    const char *audit_name;
     const struct mgmt_listing *listing;
     enum mgmt_access access;
     unsigned flags;      // enum mgmt_flag

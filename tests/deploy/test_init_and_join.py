@@ -249,7 +249,7 @@ def test_three_commands_give_an_encrypted_cluster_that_grows_and_heals_by_tokens
             stat = (host.root / FILE).stat()
             assert (stat.st_uid, stat.st_gid, stat.st_mode & 0o777) == (0, UID, 0o640)
             told += host.read("run/journal")
-        assert "join token" in told and one.secret() not in told and "warren1_" not in told
+        assert "join_token" in told and one.secret() not in told and "warren1_" not in told
 
         assert "systemctl disable warren" in one.shell("warrenctl decommission warren@host4").stdout
 

@@ -190,6 +190,7 @@ static const struct mgmt_op ops[] = {
     {.name = "set_vhost_state",
      .run = set_vhost_state,
      .usage = "VHOST STATE EPOCH PEER",
+     .audit_name = "set_vhost_state",
      .flags = MGMT_INTERNAL | MGMT_WRITES_METADATA},
     {.name = "check_vhost_closed", .run = check_vhost_closed, .usage = "VHOST", .flags = MGMT_INTERNAL},
     {.name = "local_vhost_closed", .run = local_vhost_closed, .usage = "VHOST", .flags = MGMT_INTERNAL},

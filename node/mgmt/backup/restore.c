@@ -278,6 +278,7 @@ static const struct mgmt_op ops[] = {
     {.name = "restore_delete",
      .run = restore_delete,
      .usage = "KIND",
+     .audit_name = "restore_delete",
      .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "restore_write",
      .run = restore_write,

@@ -5,7 +5,6 @@
 // secret anyway, and never a user of the HTTP API.
 #include "node/config/join_token.h"
 #include "consensus/peer/join.h"
-#include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
 #include "node/broker/placement/only_copy.h"
@@ -159,7 +158,6 @@ static void verb_join_token(struct mgmt_request *r)
         free(v);
         return;
     }
-    log_notice("an operator has asked for a join token for %s", v->host.address);
     request_each_queue(r, note_only_copy, answer, v);
 }
 
@@ -167,6 +165,7 @@ static const struct mgmt_op ops[] = {
     {.name = "join_token",
      .run = verb_join_token,
      .usage = "HOST",
+     .audit_name = "join_token",
      .help =
          "Prints the token with which `warren join` adds a host to the cluster. If HOST is a member that "
          "is down, an empty node there replaces it, and gives up the queues that only that member has. "

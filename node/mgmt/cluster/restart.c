@@ -37,17 +37,23 @@ static struct process_id own_process(const struct mgmt *c)
     return id;
 }
 
-static void answer_state(struct mgmt_request *r, const char *state)
+// Takes `object`. Only the request that gets something done has an audit line, and not each repetition.
+static void answer_not_done(struct mgmt_request *r, json_t *object)
 {
-    mgmt_object(r, json_pack("{s:s}", "state", state));
+    mgmt_answer(r, json_pack("{s:i, s:o, s:b}", "exit", EXIT_OK, "object", object, "is_continued", true));
+}
+
+static void answer_done(struct mgmt_request *r)
+{
+    mgmt_object(r, json_pack("{s:s}", "state", "done"));
 }
 
 static void answer_obstacle(struct mgmt_request *r, struct span obstacle)
 {
     if (obstacle.len == 0) {
-        answer_state(r, "done");
+        answer_done(r);
     } else {
-        mgmt_object(r, json_pack("{s:s, s:o}", "state", "waiting", "reason", json_span(obstacle)));
+        answer_not_done(r, json_pack("{s:s, s:o}", "state", "waiting", "reason", json_span(obstacle)));
     }
 }
 
@@ -56,7 +62,7 @@ static bool is_for_this_process(struct mgmt_request *r)
 {
     const char *process = request_arg(r, 0);
     if (process && (strcmp(process, own_process(r->mgmt).text) != 0 || installed_program_is_next())) {
-        answer_state(r, "gone");
+        answer_not_done(r, json_pack("{s:s}", "state", "gone"));
         return false;
     }
     return true;
@@ -179,7 +185,7 @@ static void restart_remember(struct mgmt_request *r)
     if (is_for_this_process(r)) {
         json_decref(plan);
         plan = json_text(request_arg(r, 1));
-        answer_state(r, "done");
+        answer_done(r);
     }
 }
 
@@ -217,7 +223,7 @@ static void on_safety_checked(struct mgmt_request *r, struct span obstacle)
         log_notice("rolling_restart: restarting with %s",
                    escape_name(span_str(installed_program_path())).text);
         installed_program_set_next(true);
-        answer_state(r, "done");
+        answer_done(r);
         c->config.stop(c->config.ctx);
     }
 }
@@ -258,6 +264,7 @@ static const struct mgmt_op ops[] = {
     {.name = "restart_execute",
      .run = restart_execute,
      .usage = "PROCESS",
+     .audit_name = "rolling_restart",
      .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY},
     {.name = "restart_await_next",
      .run = restart_await_next,

@@ -429,6 +429,7 @@ static const struct mgmt_op ops[] = {
          "Writes the users, vhosts, permissions, policies, exchanges, queues and bindings to a JSON file. "
          "The file \"-\" is standard output. With -p it writes what is in one vhost. The file holds password "
          "hashes.",
+     .audit_name = "export_definitions",
      .flags = MGMT_WRITES_FILE},
     {.name = "import_definitions",
      .run = import_definitions,
@@ -442,6 +443,7 @@ static const struct mgmt_op ops[] = {
      .timeout_s = 600},
     {.name = "restore_definitions",
      .run = restore_definitions,
+     .audit_name = "restore_definitions",
      .flags = MGMT_INTERNAL | MGMT_WRITES_METADATA | MGMT_READS_DEFINITIONS},
 };
 MGMT_SUBJECT(mgmt_definitions_ops, "Definitions", ops);

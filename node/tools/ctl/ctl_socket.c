@@ -60,6 +60,7 @@ struct client {
     struct buf in, out;
     size_t searched, sent;  // Bytes of `in` without a newline; bytes of `out` that were written.
     char address[64];       // Of a client on the cluster port; otherwise empty.
+    uid_t uid;              // Of a client on the socket.
     json_t *parsed;         // A request whose attachment has not arrived yet.
     json_t *request;        // Worker 0's while it is under way.
     const struct mgmt_op *op;  // Of that request; NULL for an unknown verb.
@@ -266,6 +267,9 @@ static enum rc read_request(struct client *c)
     buf_shrink(&c->in, 0);
     if (c->address[0] != '\0') {
         json_object_set_new(c->request, "address", json_text(c->address));
+        json_object_del(c->request, "uid");
+    } else {
+        json_object_set_new(c->request, "uid", json_integer(c->uid));
     }
     mgmt_parse_body(c->socket->config.mgmt, c->request);
     const char *verb = json_string_value(json_object_get(c->request, "verb"));
@@ -386,6 +390,9 @@ static void on_connection(uv_poll_t *listener, int status, int events)
     }
     struct client *c = mem_zalloc(sizeof(*c));
     c->socket = s;
+    struct ucred peer;
+    const bool is_known = getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &(socklen_t){sizeof(peer)}) == 0;
+    c->uid = is_known ? peer.uid : (uid_t)-1;
     transport_init_plain(&c->transport, fd);
     client_start(c);
 }

@@ -11,6 +11,7 @@
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 #include "node/protocol/registry.h"
+#include "node/tools/ctl/account.h"
 #include "node/tools/ctl/own_nodes.h"
 #include "node/tools/ctl/progress_line.h"
 #include <stdarg.h>
@@ -260,6 +261,7 @@ static json_t *exchange(struct client *client, json_t *request, uint64_t deadlin
         json_object_set(request, "node", json_object_get(request, "member"));
     }
     json_t *answer = NULL;
+    account_put(request);
     const enum rc rc = client_ask(client, request, deadline_ms + GRACE_MS, on_progress, NULL, &answer);
     client_close(client);
     return rc == RC_OK ? answer : no_answer(request, rc);
