@@ -137,6 +137,7 @@ void chunklog_append(struct chunklog *log, const struct chunk *c, struct chunk_s
 void chunklog_commit(struct chunklog *log, uint64_t index);
 // The log has caught up with a leader, so it lacks nothing that it once reported as stored.
 void chunklog_set_complete(struct chunklog *log);
+// With CHUNKLOG_SYNC_COMMIT, what the log holds unsynced is synced at once.
 void chunklog_set_sync(struct chunklog *log, enum chunklog_sync sync);
 void chunklog_set_alone(struct chunklog *log, bool is_alone);
 

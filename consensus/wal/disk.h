@@ -15,6 +15,8 @@ struct disk_file;
 // The file that shows whose a folder is, in each one that can be a volume of its own.
 #define DISK_FOLDER_MARK ".store-id"
 
+enum { DISK_DIRECT_ALIGN = 4096 };
+
 enum disk_open_flag {
     DISK_READ = 1,
     DISK_WRITE = 2,
@@ -30,6 +32,9 @@ struct disk {
     // Writes all or fails. Unsynced until sync. RC_NO_SPACE: parts may have been written; writing the same
     // again is safe.
     enum rc (*writev)(struct disk_file *f, const struct iovec *iov, int count, uint64_t offset);
+    // The same, but past the page cache. The bytes' address, their length and `offset` are multiples of DISK_DIRECT_ALIGN.
+    // RC_UNSUPPORTED: the file system refuses that, and the caller uses writev. May be NULL.
+    enum rc (*write_direct)(struct disk_file *f, struct span bytes, uint64_t offset);
     // fdatasync, or fsync where that is needed. RC_NO_SPACE: what was written since the last sync of this
     // file is lost, like after RC_IO, but only of this file: a new one may be thrown away; to one that
     // somebody relies on it is the end (P6).
@@ -40,6 +45,8 @@ struct disk {
     void (*will_read)(struct disk_file *f, uint64_t offset, uint64_t len);
     // The file will not be read soon, so it may leave the page cache: a hint, which changes no data and reports no error.
     void (*uncache)(struct disk *d, const char *path);
+    // The same for these bytes of an open file. Those that are not synced yet may stay. May be NULL.
+    void (*uncache_range)(struct disk_file *f, uint64_t offset, uint64_t len);
     // Starts writing these bytes to the device, and makes nothing durable. The next sync reports any error. May be NULL.
     void (*write_back)(struct disk_file *f, uint64_t offset, uint64_t len);
     // Writes zeros, at most `bytes` of them, to the first place in [from, to) where room is allocated and nothing was

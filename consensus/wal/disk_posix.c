@@ -394,6 +394,31 @@ static enum rc posix_writev(struct disk_file *f, const struct iovec *iov, int co
     return RC_OK;
 }
 
+// The flag is set for this one write, so that the file needs no second descriptor. Linux answers EINVAL if the file
+// system has no direct writes, or wants a larger alignment. Nothing has been promised or damaged then.
+static enum rc posix_write_direct(struct disk_file *f, struct span bytes, uint64_t offset)
+{
+    if (is_failed(f->disk)) {
+        return RC_IO;
+    }
+    if (fcntl(f->fd, F_SETFL, O_DIRECT) != 0) {
+        return RC_UNSUPPORTED;
+    }
+    ssize_t done;
+    do {
+        done = pwrite(f->fd, bytes.ptr, bytes.len, (off_t)offset);
+    } while (done < 0 && errno == EINTR);
+    const bool is_refused = done < 0 && (errno == EINVAL || errno == EOPNOTSUPP);
+    const enum rc rc = done >= 0 ? RC_OK : is_refused ? RC_UNSUPPORTED : fail(f->disk, HOST_CALL_WRITE, "write", f->path);
+    if (fcntl(f->fd, F_SETFL, 0) != 0) {
+        return fail(f->disk, HOST_CALL_WRITE, "write", f->path);
+    }
+    TRY(rc);
+    // What a short write has left may not be aligned.
+    const struct iovec rest = {.iov_base = (void *)(bytes.ptr + done), .iov_len = bytes.len - (size_t)done};
+    return rest.iov_len == 0 ? RC_OK : posix_writev(f, &rest, 1, offset + (uint64_t)done);
+}
+
 static int fsync_uninterrupted(int fd)
 {
     int rc;
@@ -451,6 +476,11 @@ static void posix_uncache(struct disk *d, const char *path)
         (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
         fd_close(posix(d), fd);
     }
+}
+
+static void posix_uncache_range(struct disk_file *f, uint64_t offset, uint64_t len)
+{
+    (void)posix_fadvise(f->fd, (off_t)offset, (off_t)len, POSIX_FADV_DONTNEED);  // Only a hint.
 }
 
 static enum rc posix_size(struct disk_file *f, uint64_t *out)
@@ -689,10 +719,12 @@ enum rc disk_posix_open(const char *root, struct disk **out)
         .close = posix_close_file,
         .allocate = posix_allocate,
         .writev = posix_writev,
+        .write_direct = posix_write_direct,
         .sync = posix_sync,
         .read = posix_read,
         .will_read = posix_will_read,
         .uncache = posix_uncache,
+        .uncache_range = posix_uncache_range,
         .write_back = posix_write_back,
         .fill = posix_fill,
         .size = posix_size,

@@ -35,6 +35,7 @@ struct queue_driver_env {
     uint32_t (*worker_of)(void *ctx, uint64_t group);
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     struct queue_peer (*node)(void *ctx, uint32_t node_id);
+    uint32_t (*level)(void *ctx);  // The cluster's. When it rises, the driver's `nodes_changed` is called.
     // Replaces the members and the epoch in a queue's record if that still has `record->version`. Calls
     // `done` once, later.
     void (*grant)(void *ctx, const struct queue_record *record, void (*done)(void *arg, enum rc rc),

@@ -112,7 +112,7 @@ struct queue_settings {
     int64_t max_age_ms;
     uint32_t segment_bytes;
     uint8_t filter_bytes;
-    uint8_t stream_sync : 2;  // 0: never; 1: at an interval; 2: before each commit.
+    uint8_t stream_sync : 2;  // 0: not set; 1: none; 2: interval; 3: commit.
 
     // Placement.
     uint8_t leader_locator : 2;  // enum queue_locator.

@@ -94,6 +94,11 @@ static struct queue_peer describe_node(void *ctx, uint32_t node_id)
     return (struct queue_peer){.is_retired = true};
 }
 
+static uint32_t cluster_level(void *ctx)
+{
+    return broker_level(((const struct node_worker *)ctx)->broker);
+}
+
 struct grant_request {
     void (*done)(void *arg, enum rc rc);
     void *arg;
@@ -138,6 +143,7 @@ void drivers_attach(struct node_worker *w)
         .worker_of = worker_of,
         .post = post,
         .node = describe_node,
+        .level = cluster_level,
         .grant = grant,
         .ctx = w,
     };

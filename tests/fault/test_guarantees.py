@@ -89,7 +89,7 @@ def test_confirmed_messages_and_declarations_survive_a_power_cut_on_all_nodes(tm
     cluster = Cluster(3, SMALL_WAL)
     cluster.allow_power_cuts(shim)
     with cluster:
-        queues = Queues(cluster, stream={"x-stream-sync": "commit"})
+        queues = Queues(cluster)
         pids = [cluster.pid(node) for node in NODES]
         connection = confirming(cluster, "n2")
         connection.call(1, "queue.declare", queue="deleted", durable=True)

@@ -1,14 +1,18 @@
 """Small file systems that a test can fill and freeze. They need root and loop devices."""
 import contextlib
 import errno
+import fcntl
 import os
 import shutil
+import struct
 import subprocess
 from pathlib import Path
 
 import pytest
 
 SMALL_WAL = "warren.wal_file_bytes = 4MiB\nwarren.memtable_bytes = 8MiB\n"
+MKFS_OPTIONS = {"ext4": ("-F", "-m", "0", "-b", "4096"), "xfs": ("-f",)}
+SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2  # See ioctl_xfs_goingdown(2). ext4 has the same request.
 
 
 def run(*command):
@@ -16,23 +20,24 @@ def run(*command):
 
 
 class Volume:
-    """An ext4 file system that takes the place of a directory, with that directory's content."""
+    """A file system that takes the place of a directory, with that directory's content."""
 
-    def __init__(self, path, image, mib):
-        if os.geteuid() != 0 or not shutil.which("mkfs.ext4"):
-            pytest.skip("a volume needs root and mkfs.ext4")
+    def __init__(self, path, image, mib, kind="ext4"):
+        if os.geteuid() != 0 or not shutil.which(f"mkfs.{kind}"):
+            pytest.skip(f"a volume needs root and mkfs.{kind}")
         self.path, self.image = Path(path), Path(image)
         self.ballast = self.path / "ballast"
         self.is_frozen = False
         self.path.mkdir(exist_ok=True)
         with open(self.image, "wb") as file:
             file.truncate(mib << 20)
-        run("mkfs.ext4", "-q", "-F", "-m", "0", "-b", "4096", self.image)
+        run(f"mkfs.{kind}", "-q", *MKFS_OPTIONS[kind], self.image)
         before = self.image.with_suffix(".before")
         self.path.rename(before)
         self.path.mkdir()
         run("mount", "-o", "loop,noatime", self.image, self.path)
         run("cp", "-a", f"{before}/.", self.path)
+        run("sync", "--file-system", self.path)
         shutil.rmtree(before)
 
     def free_mib(self):
@@ -68,6 +73,19 @@ class Volume:
             run("fsfreeze", "--unfreeze", self.path)
             self.is_frozen = False
 
+    def cut_power(self):
+        """The file system stops at once, and writes neither its cached data nor its journal."""
+        assert self.path.is_mount()
+        folder = os.open(self.path, os.O_RDONLY)
+        try:
+            fcntl.ioctl(folder, SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
+        finally:
+            os.close(folder)
+
+    def mount_again(self):
+        run("umount", self.path)
+        run("mount", "-o", "loop,noatime", self.image, self.path)
+
     def empty(self):
         for entry in self.path.iterdir():
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
@@ -78,14 +96,14 @@ class Volume:
 
 
 @contextlib.contextmanager
-def on_volumes(cluster, nodes, mib, subdirectory=""):
+def on_volumes(cluster, nodes, mib, subdirectory="", kind="ext4"):
     """Restarts these nodes with their data, or one subdirectory of it, on volumes. Yields them by node."""
     volumes = {}
     try:
         for node in nodes:
             cluster.do("stop", node)
             image = Path(cluster.sandbox.directory, f"{node}-{subdirectory}.image")
-            volumes[node] = Volume(Path(cluster.root, node, subdirectory), image, mib)
+            volumes[node] = Volume(Path(cluster.root, node, subdirectory), image, mib, kind)
             cluster.do("start", node)
             cluster.do("await", node)
         cluster.ctl("n1", "await_online_nodes", cluster.nodes)

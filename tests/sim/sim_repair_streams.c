@@ -38,6 +38,11 @@ static struct queue_peer describe_node(void *ctx, uint32_t node_id)
                                .is_alive = !is_retired && host_node_is_alive(s->node->host, node_id)};
 }
 
+static uint32_t cluster_level(void *ctx)
+{
+    return broker_level(((const struct sim_streams *)ctx)->broker);
+}
+
 static void on_granted(void *ctx, const struct broker_result *result)
 {
     struct grant_write *w = ctx;
@@ -87,6 +92,7 @@ struct sim_streams *sim_streams_create(struct sim_node *n, struct metastore *met
                                          .background = &n->removal.base,
                                          .worker_of = worker_of,
                                          .node = describe_node,
+                                         .level = cluster_level,
                                          .grant = grant,
                                          .ctx = s};
     s->driver = stream_driver_create(QUEUE_STREAM, &env, shared);

@@ -117,7 +117,7 @@ def test_a_stream_that_was_deleted_while_a_node_was_away_leaves_no_files_there(c
 
 def test_after_a_power_loss_the_election_waits_for_the_absent_replica_unless_it_is_forced(cluster):
     with connect(cluster) as client:
-        stream = new_stream(client)
+        stream = new_stream(client, {"stream-sync": "none"})
         client.write(0, 0, [b"before"])
     wait_until(lambda: has_caught_up(cluster, stream, 0))
     wait_until(lambda: holds(cluster, "n2", b"before"), "n2 to have something to lose")

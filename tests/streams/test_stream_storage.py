@@ -87,7 +87,7 @@ def test_a_policy_shortens_a_stream_that_gets_no_writes(single):
 ])
 def test_a_torn_tail_is_cut_and_the_stream_goes_on(single, tear, kept):
     with connect(single) as client:
-        stream = new_stream(client)
+        stream = new_stream(client, {"stream-sync": "none"})
         fill(client, stream, 10)
     single.do("kill", "n1")
     tear(file_with(single, "n1", body(stream, 9)))

@@ -17,7 +17,7 @@ SYNC_THREADS_MAX = 16
 
 def synced_streams(client, count):
     streams = [f"synced-{number}" for number in range(count)]
-    arguments = {"stream-sync": "commit", "stream-max-segment-size-bytes": 2000}
+    arguments = {"stream-max-segment-size-bytes": 2000}
     for stream in streams:
         assert client.create(stream, arguments) == Code.OK
     declare_publishers(client, streams)

@@ -253,8 +253,7 @@ static void resolve_keys(const struct policy_sources *sources, struct queue_sett
     }
     out->is_single_active =
         policy_value(sources, "single-active-consumer", &v) && v.type == TABLE_BOOL && v.b;
-    const int sync = choice_of(sources, "stream-sync");
-    out->stream_sync = (sync > 0 ? (unsigned)sync : 0) & 3;
+    out->stream_sync = (unsigned)(choice_of(sources, "stream-sync") + 1) & 3;
     out->syncs_at_interval = choice_of(sources, POLICY_SYNC) == 1;
 }
 

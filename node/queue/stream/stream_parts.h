@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The service and its view of a stream, shared by the files of this folder. Owner thread: the worker.
 #pragma once
+#include "node/base/feature.h"
 #include "node/base/map.h"
 #include "node/base/retry.h"
 #include "node/base/timer_heap.h"
@@ -107,6 +108,8 @@ void stream_timers_fire(struct stream_service *s);
 
 // stream_service.c
 struct stream_node stream_node(const struct stream_service *s, uint32_t node);
+bool stream_has_feature(const struct stream_service *s, enum feature feature);
+enum chunklog_sync stream_sync(const struct stream *st);  // The one that is in effect at the cluster's level.
 // Returns the position of the node's member, or -1.
 int stream_member_position(const struct stream_grant *g, uint32_t node);
 // Asks the metadata store to replace the grant. Nothing happens while an earlier request is under way.

@@ -67,8 +67,7 @@ json_t *topology_queue(struct topology *t, const char *vhost, const char *name, 
         arguments = json_pack("{s:s, s:s}", "x-queue-type", "classic", "x-consensus-engine", "raft");
         break;
     case SINK_STREAM:
-        // Only this setting promises to survive a power cut on a majority.
-        arguments = json_pack("{s:s, s:s}", "x-queue-type", "stream", "x-stream-sync", "commit");
+        arguments = json_pack("{s:s}", "x-queue-type", "stream");
         break;
     default:
         assert(kind == SINK_CLASSIC);
@@ -78,6 +77,18 @@ json_t *topology_queue(struct topology *t, const char *vhost, const char *name, 
     use_vhost(t, vhost);
     add(t, "queues", json_pack("{s:s, s:s, s:o}", "vhost", vhost, "name", name, "arguments", arguments));
     return arguments;
+}
+
+void topology_sync_streams(struct topology *t)
+{
+    const json_t *queues = json_object_get(t->definitions, "queues");
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        json_t *arguments = json_object_get(json_array_get(queues, i), "arguments");
+        const char *type = json_string_value(json_object_get(arguments, "x-queue-type"));
+        if (type && strcmp(type, "stream") == 0) {
+            json_object_set_new(arguments, "x-stream-sync", json_string("commit"));
+        }
+    }
 }
 
 void topology_bind(struct topology *t, const char *vhost, const char *queue, const char *key)

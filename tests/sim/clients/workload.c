@@ -36,6 +36,7 @@ void workload_may_hold_level(struct run *run)
 {
     if (!run->needs_newest_level && run_chance(run, 5)) {
         world_hold_level(run->world, CLUSTER_LEVEL_OWN - 1);
+        topology_sync_streams(&run->topology);
     }
 }
 
@@ -103,6 +104,7 @@ WORKLOAD(retries);
 WORKLOAD(links);
 WORKLOAD(devices);
 WORKLOAD(outage);
+WORKLOAD(blackout);
 WORKLOAD(slow);
 WORKLOAD(stuck_readers);
 WORKLOAD(turns);
@@ -142,7 +144,7 @@ const struct world_workload *world_workload_of(uint64_t seed)
         &backlog,
         &backlog,
         &backlog,
-        &backlog,
+        &blackout,
         &poison,
         &workload_expiry,
         &workload_held,
@@ -159,7 +161,7 @@ const struct world_workload *world_workload_of(uint64_t seed)
         &workload_pipelines,
         &retries,
         &retries,
-        &retries,
+        &blackout,
         &poison,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];

@@ -12,6 +12,7 @@ void workload_retries(struct run *run);
 void workload_links(struct run *run);
 void workload_devices(struct run *run);
 void workload_outage(struct run *run);
+void workload_blackout(struct run *run);
 void workload_slow(struct run *run);
 void workload_stuck_readers(struct run *run);
 void workload_floods(struct run *run);

@@ -55,8 +55,7 @@ static void stomp_put_store(const struct item *it, struct buf *out)
     buf_printf(out, "SEND\ndestination:/queue/%s\nx-queue-type:%s\npersistent:true\nreceipt:%s\n", it->name,
                KIND_NAMES[it->kind], it->kind == STREAM ? "first" : "stored");
     if (it->kind == STREAM) {
-        buf_printf(out, "x-max-age:%us\nx-stream-max-segment-size-bytes:1\nx-stream-sync:commit\n",
-                   it->life_s);
+        buf_printf(out, "x-max-age:%us\nx-stream-max-segment-size-bytes:1\n", it->life_s);
     } else {
         buf_printf(out, "expiration:%u\n", it->life_s * 1000);
     }

@@ -1,0 +1,106 @@
+"""At default settings, a power cut on all nodes loses no confirmed message of a stream, on ext4 and XFS."""
+import contextlib
+import os
+import random
+import signal
+from collections import Counter
+
+import pytest
+
+from stream_client import Code, Confirm
+from stream_files import read_from, reboot, start
+from stream_testing import NODES, connect, declare_publishers
+from volumes import SMALL_WAL, on_volumes
+from waiting import wait_until
+from warren import LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build
+
+CONF = SMALL_WAL + "disk_free_limit.absolute = 2MB\n"
+VOLUME_MIB = 400  # XFS needs 300.
+SIZES = {"tiny": [10], "small": [3000], "large": [300_000], "mixed": [10, 3000, 100_000, 700_000]}
+
+
+def body(stream, number):
+    chance = random.Random(f"{stream}:{number}")
+    return chance.randbytes(chance.choice(SIZES[stream]))
+
+
+def cut_power(cluster, volumes):
+    """The nodes are frozen first, so that none of them sees its disk fail."""
+    for node in volumes:
+        os.kill(cluster.pid(node), signal.SIGSTOP)
+    for volume in volumes.values():
+        volume.cut_power()
+    for node, volume in volumes.items():
+        cluster.do("kill", node)
+        volume.mount_again()
+        reboot(cluster, node)
+
+
+def check(cluster, confirmed):
+    for stream, count in confirmed.items():
+        stored = read_from(cluster, "n1", stream, count)
+        assert len(stored) >= count
+        assert [data for _, data in stored] == [body(stream, number) for number in range(len(stored))]
+
+
+@pytest.mark.parametrize("kind", ["ext4", "xfs"])
+@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_a_power_cut_under_load_loses_nothing_that_was_confirmed(nodes, kind):
+    streams, confirmed, window = list(SIZES), Counter(), 3
+    with Cluster(nodes, CONF) as cluster, on_volumes(cluster, NODES[:nodes], VOLUME_MIB, kind=kind) as volumes:
+        with connect(cluster) as client:
+            for stream in streams:
+                assert client.create(stream, {"stream-max-segment-size-bytes": 4_000_000}) == Code.OK
+            declare_publishers(client, streams)
+            for publisher, stream in enumerate(streams):
+                for number in range(window):
+                    client.publish(publisher, number, [body(stream, number)])
+            while min(confirmed[stream] for stream in streams) < 30:
+                confirm = client.wait(Confirm)
+                stream = streams[confirm.publisher]
+                confirmed[stream] += len(confirm.ids)
+                for number in confirm.ids:
+                    client.publish(confirm.publisher, number + window, [body(stream, number + window)])
+            cut_power(cluster, volumes)
+            with contextlib.suppress(OSError):
+                while confirm := client.wait(Confirm):
+                    confirmed[streams[confirm.publisher]] += len(confirm.ids)
+        start(cluster, *volumes)
+        check(cluster, confirmed)
+
+
+def is_promised(volume):
+    """Whether the state file of every replica says that it has synced all that it has acknowledged."""
+    states = [path.read_bytes() for path in volume.path.glob("streams/*/*.state")]
+    return len(states) == len(SIZES) and all(state[8:16] == b"\xff" * 8 for state in states)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_running_streams_of_the_previous_release_sync_what_they_hold_when_the_level_rises(nodes):
+    def write(numbers):
+        with connect(cluster) as client:
+            declare_publishers(client, SIZES)
+            for publisher, stream in enumerate(SIZES):
+                for number in numbers:
+                    client.write(publisher, number, [body(stream, number)])
+
+    cluster = Cluster(nodes, CONF, {"WARREN_BUILD": release_build(PREVIOUS_RELEASE)})
+    with cluster, on_volumes(cluster, NODES[:nodes], VOLUME_MIB) as volumes:
+        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] == LEVEL - 1, "its level")
+        cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
+        with connect(cluster) as client:
+            for stream in SIZES:
+                assert client.create(stream) == Code.OK
+        write(range(5))
+        cluster.env["WARREN_BUILD"] = build
+        for node in volumes:
+            cluster.do("stop", node)
+            start(cluster, node)
+        write(range(5, 10))
+        assert not any(map(is_promised, volumes.values()))
+        cluster.ctl("n1", "enable_feature_flag", f"warren_level_{LEVEL}")
+        wait_until(lambda: all(map(is_promised, volumes.values())), "the syncs")
+        cut_power(cluster, volumes)
+        start(cluster, *volumes)
+        check(cluster, dict.fromkeys(SIZES, 10))
