@@ -8,7 +8,7 @@
 #include <stdlib.h>
 
 // Every header is a magic, a version, three 64-bit fields and a checksum.
-enum { FIELDS = 3 };
+enum { FIELDS = 3, STATE_BYTES = SEGMENT_HEADER_BYTES + 12 };
 static const char *const suffixes[] = {".segment", ".index", ".state"};
 static const char *const magics[] = {"WSEG", "WIDX", "WSTA"};
 
@@ -121,6 +121,31 @@ static enum rc header_write(struct disk *disk, struct disk_file *f, enum chunk_f
     return chunk_file_write(disk, f, 0, buf_span(&b));
 }
 
+// The checksum covers the header too, so what an earlier release has left behind a new header does not count.
+static void state_encode(const struct chunklog_state *state, struct buf *to)
+{
+    const uint64_t fields[FIELDS] = {state->generation, state->first_index, state->synced};
+    header_encode(CHUNK_FILE_STATE, fields, to);
+    buf_u64(to, state->cached_in);
+    buf_u32(to, crc32c(0, to->ptr + SEGMENT_HEADER_BYTES, sizeof(state->cached_in)) ^
+                    crc32c(0, fields, sizeof(fields)));
+}
+
+static enum rc state_decode(struct disk *disk, struct disk_file *f, struct chunklog_state *out)
+{
+    uint64_t fields[FIELDS];
+    TRY(header_read(disk, f, CHUNK_FILE_STATE, fields));
+    *out = (struct chunklog_state){.generation = fields[0], .first_index = fields[1], .synced = fields[2]};
+    uint8_t found[STATE_BYTES], expected[STATE_BYTES];
+    TRY(chunk_file_read(disk, f, 0, found, sizeof(found)));
+    memcpy(&out->cached_in, found + SEGMENT_HEADER_BYTES, sizeof(out->cached_in));
+    state_encode(out, &(struct buf){.ptr = expected, .cap = sizeof(expected)});
+    if (memcmp(found, expected, sizeof(found)) != 0) {
+        out->cached_in = 0;
+    }
+    return RC_OK;
+}
+
 enum rc chunklog_state_read(struct disk *disk, struct chunklog_id id, struct chunklog_state *out)
 {
     *out = (struct chunklog_state){0};
@@ -129,13 +154,8 @@ enum rc chunklog_state_read(struct disk *disk, struct chunklog_id id, struct chu
     if (rc != RC_OK) {
         return rc == RC_NO_FILE ? RC_OK : rc;
     }
-    uint64_t fields[FIELDS];
-    rc = header_read(disk, f, CHUNK_FILE_STATE, fields);
+    rc = state_decode(disk, f, out);
     disk->close(f);
-    if (rc == RC_OK) {
-        *out =
-            (struct chunklog_state){.generation = fields[0], .first_index = fields[1], .synced = fields[2]};
-    }
     return unless_damaged(rc);
 }
 
@@ -144,8 +164,10 @@ enum rc chunklog_state_write(struct disk *disk, struct chunklog_id id, const str
 {
     struct disk_file *f;
     TRY(disk->open(disk, chunk_file_path(id, 0, CHUNK_FILE_STATE).text, DISK_WRITE | DISK_CREATE, &f));
-    const uint64_t fields[FIELDS] = {state->generation, state->first_index, state->synced};
-    enum rc rc = header_write(disk, f, CHUNK_FILE_STATE, fields);
+    uint8_t bytes[STATE_BYTES];
+    struct buf encoded = {.ptr = bytes, .cap = sizeof(bytes)};
+    state_encode(state, &encoded);
+    enum rc rc = chunk_file_write(disk, f, 0, buf_span(&encoded));
     if (rc == RC_OK && must_sync) {
         rc = disk->sync(f);
     }

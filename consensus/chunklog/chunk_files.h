@@ -56,6 +56,9 @@ struct chunklog_state {
     uint64_t generation;   // Of the page cache in which the log was last complete; 0: it is not complete.
     uint64_t first_index;  // Segments before this one have expired.
     uint64_t synced;       // Chunks and index records up to here are on the medium.
+    // With CHUNK_GENERATION_SYNCED: the generation of the page cache that has all its writes, or 0. It
+    // follows the header, where releases before 0.9.0 do not look.
+    uint64_t cached_in;
 };
 
 // An absent or damaged file reads as zeros. RC_UNSUPPORTED: a later version wrote it.

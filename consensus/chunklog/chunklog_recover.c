@@ -283,8 +283,10 @@ static enum rc sync_recovered(struct recover_job *j)
             break;
         }
     }
-    TRY(disk->sync_dir(disk, chunk_bucket_path(j->head.id.stream).text));
-    TRY(disk->sync_dir(disk, CHUNK_ROOT));
+    if (segments[j->status.segments - 1].header.first_index > j->state.synced) {
+        TRY(disk->sync_dir(disk, chunk_bucket_path(j->head.id.stream).text));
+        TRY(disk->sync_dir(disk, CHUNK_ROOT));
+    }
     j->state.synced = j->status.last.index;
     return RC_OK;
 }
@@ -321,6 +323,7 @@ static enum rc conclude(struct recover_job *j)
     if (!j->status.is_complete) {
         j->state.generation = 0;
     }
+    j->state.cached_in = is_promised ? j->generation : 0;
     if (j->state.synced < last && (is_promised || j->options.sync == CHUNKLOG_SYNC_COMMIT)) {
         TRY(sync_recovered(j));
     }
@@ -341,7 +344,8 @@ static enum rc recover(struct chunk_job *job)
         return conclude(j);
     }
     TRY(chunklog_state_read(job->disk, job->id, &j->state));
-    const bool has_cache = j->was_complete || j->state.generation == j->generation;
+    const bool has_cache =
+        j->was_complete || j->state.generation == j->generation || j->state.cached_in == j->generation;
     j->has_lost_chunks = j->reopen.is_suspect;
     j->limit = j->reopen.cut_from - 1;  // No cut wraps around to no limit.
     if (j->limit < j->state.synced) {

@@ -210,6 +210,7 @@ void chunklog_checkpoint(struct chunklog *log)
     const bool is_promised = j->state.generation == CHUNK_GENERATION_SYNCED;
     j->must_sync_state = expired > 0 || was_promised != is_promised;
     if (is_promised) {
+        j->state.cached_in = log->store->config.generation;
         log->state.generation = CHUNK_GENERATION_SYNCED;  // The promise may reach the disk at any moment.
     }
     log->is_checkpointing = true;

@@ -130,6 +130,18 @@ START_TEST(a_power_loss_leaves_a_valid_prefix_with_all_that_was_synced)
 }
 END_TEST
 
+START_TEST(damage_costs_a_log_that_syncs_no_later_chunks_unless_the_power_has_failed)
+{
+    set_up(CHUNKLOG_SYNC_COMMIT, 1);
+    commit_through(4, 1);
+    sim_disk_flip_bit(fx.disk, chunk_file_path(ID, 1, CHUNK_FILE_SEGMENT).text, CHUNK_BYTES + 200, 0);
+    restart(_i);
+    ck_assert_uint_eq(fx.status->last.index, _i ? 1 : 4);
+    ck_assert(fx.status->is_complete != _i);
+    tear_down();
+}
+END_TEST
+
 START_TEST(a_log_stays_incomplete_across_restarts_until_it_has_caught_up)
 {
     set_up(CHUNKLOG_SYNC_NONE, 1);
@@ -484,6 +496,7 @@ int main(void)
     tcase_add_loop_test(tc, a_damaged_chunk_without_an_index_makes_the_log_incomplete, 0, 9);
     tcase_add_loop_test(tc, a_sync_is_awaited_only_if_chunks_are_not_stored_before_it, 0, 3);
     tcase_add_loop_test(tc, a_power_loss_leaves_a_valid_prefix_with_all_that_was_synced, 0, 96);
+    tcase_add_loop_test(tc, damage_costs_a_log_that_syncs_no_later_chunks_unless_the_power_has_failed, 0, 2);
     tcase_add_test(tc, a_log_stays_incomplete_across_restarts_until_it_has_caught_up);
     tcase_add_loop_test(tc, a_log_that_never_wrote_a_chunk_is_complete_even_after_a_power_loss, 0, 8);
     tcase_add_loop_test(tc, a_log_that_stored_a_chunk_and_lost_all_its_files_is_incomplete, 0, 32);
