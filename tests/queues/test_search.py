@@ -19,6 +19,7 @@ import amqp10_client
 import stomp_raw
 from http_api import Api, path
 from mqtt_raw import Mqtt
+from reshaping import members, publish
 from stream_client import GZIP, Code, StreamClient, simple_entry, sub_batch
 from tenants import Tenant
 from waiting import LIMIT_S, wait_until
@@ -362,6 +363,24 @@ def test_a_search_that_is_cut_short_fails_with_what_it_has_found(tmp_path, monke
             printed, warned = search.communicate()
     assert (search.returncode, json.loads(printed)) == (code, page)
     assert "--cursor a" in warned and later.get("error", "") in warned
+
+
+def test_a_search_does_not_wait_for_a_queue_that_has_only_non_voters_up():
+    with Cluster(3) as c:
+        for queue in ("down", "down-too"):
+            c.declare("n2", queue, {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1})
+            for node in ("n1", "n3"):
+                c.ctl("n1", "add_member", queue, f"{node}@localhost", "--membership", "non_voter")
+        wait_until(lambda: [len(nodes) for nodes in members(c).values()] == [3, 3], "the further members")
+        c.declare("n1", "up", {"x-queue-type": "classic"})
+        publish(c, "n1", "up", ["hit"])
+        c.do("stop", "n2")
+        # For two queues that may yet elect a leader, the search would wait longer than this timeout.
+        done = c.ctl("n1", "find_messages", "--body", "hit", "--timeout", "15", "--formatter", "json",
+                     check=False)
+        page = json.loads(done.stdout)
+        assert [row["queue"] for row in page["messages"]] == ["up"]
+        assert [row["queue"] for row in page["unsearched"]] == ["down", "down-too"]
 
 
 def test_a_queue_that_is_down_is_named(cluster, tenant):

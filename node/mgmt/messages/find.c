@@ -7,6 +7,7 @@
 #include "node/base/decimal.h"
 #include "node/base/reply_code.h"
 #include "node/mgmt/messages/message_job.h"
+#include "node/mgmt/queues/queue_stats.h"
 #include "node/mgmt/streams/log_scan.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
@@ -125,15 +126,6 @@ static void on_decided(struct grants_wait *w)
     search_queue(container_of(w, struct search, access));
 }
 
-static bool has_majority(struct mgmt *c, const struct queue_target *t)
-{
-    uint32_t up = 0;
-    for (uint32_t i = 0; i < t->members_count; i++) {
-        up += node_is_up(c, t->members[i].node_id);
-    }
-    return 2 * up > t->members_count;
-}
-
 static void search_readable(struct search *s, const struct broker_queue *q)
 {
     struct mgmt_request *r = s->job.request;
@@ -148,7 +140,7 @@ static void search_readable(struct search *s, const struct broker_queue *q)
         s->job.after = s->cursor.after;
         s->job.last = s->cursor.last;
     }
-    s->job.patience_ms = has_majority(r->mgmt, q->target) ? 0 : DOWN_PATIENCE_MS;
+    s->job.patience_ms = queue_has_majority_up(r->mgmt, q) ? 0 : DOWN_PATIENCE_MS;
     message_job_run(&s->job, on_searched);
 }
 

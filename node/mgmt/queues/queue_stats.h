@@ -28,7 +28,7 @@ void queue_stats_get(const struct queue_stats_table *table, uint64_t group, stru
 json_t *queue_stats_missing_nodes(const struct queue_stats_table *table);  // A borrowed array of names.
 void queue_stats_destroy(struct queue_stats_table *table);
 
-// Whether most of the queue's members are on nodes that this one can reach.
+// Whether as many of the queue's voters as its engine needs are on nodes that this one can reach.
 bool queue_has_majority_up(struct mgmt *c, const struct broker_queue *q);
 // Whether that would still hold if one more node were down. The id 0 names none.
 bool queue_has_majority_without(struct mgmt *c, const struct broker_queue *q, uint32_t node_id);
