@@ -106,7 +106,7 @@ static bool is_displaced(const struct slowness *s, const struct slow_view *v)
         worse +=
             slowness_steps_back(&p->report) && (us > own_us || (us == own_us && p->node_id < v->node_id));
     }
-    return 2 * (worse + 1) >= v->members;
+    return worse + 1 + quorum_majority(v->members) > v->members;
 }
 
 // ---- The states ----

@@ -8,6 +8,7 @@ import pytest
 TOP = Path(__file__).resolve().parents[2]
 TYPES = "nothing outside node/queue names a queue type"
 ENGINES = "nothing outside consensus/ names an engine's functions"
+QUORUMS = "only consensus/quorum.c counts a majority"
 CODECS = "only node/message, a protocol's folder and outbound clients include its codec"
 PROTOCOLS = "nothing outside a protocol's folder includes its headers"
 USERS = "no protocol looks up a user"
@@ -34,6 +35,10 @@ def includes(path, header, rule):
     return path, f'#include "{header}"', rule, f"includes {header}"
 
 
+def counts(path, statement):
+    return path, statement + ";", QUORUMS, f"has `{' '.join(statement.split())}`; ask consensus/quorum.h"
+
+
 # A file, its content, the rule that it breaks, and what the rule says about it.
 VIOLATIONS = [
     ("node/mgmt/constant.c", "int a = QUEUE_CLASSIC;", TYPES, "names QUEUE_CLASSIC"),
@@ -51,6 +56,18 @@ VIOLATIONS = [
      "includes consensus/raft/raft.h"),
     ("node/queue/engine_table.c", "void *a = &solo_ops;", ENGINES, "names solo_ops"),
     ("metastore/engine_call.c", "void f(void) { raft_campaign(); }", ENGINES, "names raft_campaign"),
+    counts("node/mgmt/half.c", "return up > voters / 2"),
+    counts("node/mgmt/twice.c", "return 2 * n > t->members_count"),
+    counts("node/tools/top/lines.c", "return count_of(row) * 2 >\n    nodes"),
+    counts("metastore/shift.c", "needed = (config_voters(c) >> 1) + 1"),
+    counts("consensus/host/own.c", "return acks > replicas / 2u"),
+    counts("node/console/web/page.jsx", "const isSafe = count > queue.memberNames.length / 2"),
+    ("node/cluster/unnamed.c", "bool f(void) { n += m->is_voter; return a > n / 2; }", QUORUMS,
+     "has `return a > n / 2`; ask consensus/quorum.h"),
+    ("node/mgmt/timed.c", "bool a = cut_ns > 9 && 2 * seen > nodes_count;", QUORUMS,
+     "has `2 * seen > nodes_count`; ask consensus/quorum.h"),
+    ("node/broker/plain.c", "int a = quorum_majority(n);", QUORUMS,
+     "names quorum_majority; use the quorum of the group's engine"),
     includes("node/session/codec.c", "proto/amqp09/content.h", CODECS),
     includes("node/queue/fifo/codec.c", "proto/amqp10/value.h", CODECS),
     includes("node/mgmt/codec.h", "proto/stream/frame.h", CODECS),
@@ -100,6 +117,8 @@ ALLOWED = [
     ("node/broker/arguments.c", '#include "proto/amqp09/table.h"'),
     ("node/mgmt/prose.c", '// QUEUE_STREAM, "quorum" and raft_campaign\nchar *a = "not a quorum queue";'),
     ("node/protocol/stream/own_type.c", "int f(void) { stream_publish(); return QUEUE_STREAM; }"),
+    ("node/mgmt/asks.c", "// voters / 2\nint a = quorum_spare(q, voters, up) / 20;"),
+    ("node/mgmt/search.c", "int middle = replica->len / 2; long wait_ms = nodes * period_ms / 2;"),
     ("node/queue/inside.c", "int a = QUEUE_CLASSIC;"),
 ]
 
@@ -124,8 +143,8 @@ def findings(tmp_path_factory):
     return found
 
 
-@pytest.mark.parametrize("rule", [TYPES, ENGINES, CODECS, PROTOCOLS, USERS, COPIES, SYSTEM, WALL, CODES,
-                                  OWNERS])
+@pytest.mark.parametrize("rule", [TYPES, ENGINES, QUORUMS, CODECS, PROTOCOLS, USERS, COPIES, SYSTEM, WALL,
+                                  CODES, OWNERS])
 def test_a_rule_reports_exactly_its_violations(findings, rule):
     expected = {f"{path}: {finding}" for path, _, broken, finding in VIOLATIONS if broken == rule}
     assert findings.get(rule) == expected

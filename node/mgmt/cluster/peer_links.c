@@ -83,7 +83,7 @@ struct search {
 static void match_cut(void *ctx, const struct peer_info *p)
 {
     struct search *s = ctx;
-    if (p->cut_ns >= CUT_OFF_NS && 2 * (p->seen_by_count + 1) > s->nodes_count) {
+    if (p->cut_ns >= CUT_OFF_NS && p->seen_by_count + 1 >= quorum_majority(s->nodes_count)) {
         s->found = p->name;
     }
 }

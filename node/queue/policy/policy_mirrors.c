@@ -5,6 +5,7 @@
 #include "node/base/limits.h"
 #include "node/base/minmax.h"
 #include "node/queue/policy/policy_keys.h"
+#include "node/queue/queue_engine.h"
 
 enum { NAMED_NODES_MAX = 64 };  // The names are compared with the nodes whenever a queue is planned.
 
@@ -50,6 +51,17 @@ struct span policy_mirrors_source(struct span definition, struct span operator_d
                                                                               : operator_definition;
 }
 
+// The fewest replicas that go on after so many failures, within the limit.
+static uint32_t replicas_that_spare(uint32_t failures)
+{
+    const struct quorum *quorum = queue_engine_quorum(QUEUE_ENGINE_RAFT);
+    uint32_t replicas = 1;
+    while (replicas < LIMIT_VOTERS && quorum_spare(quorum, replicas, replicas) < (int)failures) {
+        replicas++;
+    }
+    return replicas;
+}
+
 struct mirrors policy_mirrors(struct span definition, struct span operator_definition)
 {
     const struct span source = policy_mirrors_source(definition, operator_definition);
@@ -59,7 +71,7 @@ struct mirrors policy_mirrors(struct span definition, struct span operator_defin
     if (m.mode == MIRROR_ALL) {
         m.replicas = LIMIT_VOTERS;
     } else if (m.mode == MIRROR_EXACTLY && copies > 1) {
-        m.replicas = min_u32(2 * copies - 1, LIMIT_VOTERS);
+        m.replicas = replicas_that_spare(copies - 1);
     } else if (m.mode == MIRROR_NODES && table_find(source, "ha-params", &params)) {
         m.replicas =
             copies == 2 ? 3 : copies;  // The list says where the data may lie, so it is kept if possible.
