@@ -18,10 +18,15 @@ $(B)/obj/marked/%.o: %.c | $(PB_H)
 	@mkdir -p $(@D)
 	$(Q)$(CC) $(CFLAGS_ALL) -DWARREN_COUNTS_RARE_BRANCHES -MMD -MP -c -o $@ $<
 
+# The registry of engines with those of tests/samples. It takes the place of the archives' member.
+SAMPLE_ENGINE_DIRS := $(dir $(shell grep -l '^const struct consensus_ops [a-z_]* =' tests/samples/*/*.c 2>/dev/null))
+SAMPLE_ENGINES_O := $(B)/obj/samples/consensus/registry.o $(patsubst %.c,$(B)/obj/%.o,$(wildcard $(SAMPLE_ENGINE_DIRS:%=%*.c)))
+$(B)/tests/unit/consensus/test_conformance $(B)/tests/unit/node/broker/test_planner: $(SAMPLE_ENGINES_O)
+
 # The whole node as one object, with its own C library calls, libuv and drivers (tests/sim/node/README.md). Those
 # come first, so the archives' members that they replace are left out. Only the image_ functions stay visible.
 OBJCOPY ?= objcopy
-SIM_IMAGE_O := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/sim/node/image/*.c) node/server/main.c) $(SIM_MARKED_O)
+SIM_IMAGE_O := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/sim/node/image/*.c) node/server/main.c) $(SIM_MARKED_O) $(SAMPLE_ENGINES_O)
 # The sanitizers put 13 MB of tables among the variables that start as pointers. Copying those at each change of
 # node would take most of the time, so a sanitized image shares that section. No node writes to it.
 # Another megabyte lies in .data, which is shared for every object file that has no variable of its own there.
@@ -37,11 +42,11 @@ $(B)/lib/tests-sim-node-image.a: tests/sim/node/image/image.ld $(SIM_IMAGE_O) $(
 	@rm -f $@; $(AR) rcs $@ $(@:.a=.o) && rm $(@:.a=.o)
 
 # Only whole nodes run node/session, and the clients use some of its names.
-$(B)/sim: $(B)/obj/tests/sim/sim_main.o $(filter-out $(B)/obj/marked/node/session/%,$(SIM_MARKED_O)) $(SIM_LIBS)
+$(B)/sim: $(B)/obj/tests/sim/sim_main.o $(filter-out $(B)/obj/marked/node/session/%,$(SIM_MARKED_O)) $(SAMPLE_ENGINES_O) $(SIM_LIBS)
 	$(CC) $(LDFLAGS_ALL) -Wl,--wrap=host_group_add -o $@ $(filter %.o,$^) -Wl,--start-group $(SIM_LIBS) -Wl,--end-group $(LIBS_ALL)
 
 SIM_KIND = $(if $(STREAMS),--streams) $(if $(NODES),--nodes) $(if $(SCRIPTS),--scripts) $(if $(STANDBY),--standby) $(if $(PIPELINES),--pipelines) $(if $(ENGINE),--engine)
-SIM_KIND += $(if $(REPAIR),--repair) $(if $(GARBLED),--garbled)
+SIM_KIND += $(if $(REPAIR),--repair) $(if $(GARBLED),--garbled) $(if $(QUEUES_ON),--queues-on $(QUEUES_ON))
 sim: deps
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) $(B)/sim
 ifdef SEED
@@ -112,7 +117,7 @@ test-programs: $(B)/warren-ledger
 
 # ---- a server with the samples of the manual (tests/samples) -----------------------------------------------------
 # These files are compiled again with the samples in their lists, and take the place of the archives' members.
-SAMPLE_REGISTRIES += node/auth/backends.c node/message/encodings.c node/protocol/registry.c
+SAMPLE_REGISTRIES += consensus/registry.c node/auth/backends.c node/message/encodings.c node/protocol/registry.c
 SAMPLE_REGISTRIES += node/http/protocol_routes.c node/queue/queue_type.c node/queue/queue_node.c
 SAMPLE_O := $(patsubst %.c,$(B)/obj/%.o,$(shell find tests/samples -name '*.c')) $(SAMPLE_REGISTRIES:%.c=$(B)/obj/samples/%.o)
 $(B)/obj/samples/%.o: %.c | $(PB_H)

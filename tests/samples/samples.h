@@ -4,6 +4,7 @@
 #pragma once
 
 #define SAMPLE_QUEUE_TYPES(SHARED, DRIVEN) SHARED(latest) DRIVEN(echo)
+#define SAMPLE_ENGINES(X) X(unanimous)
 #define SAMPLE_BACKENDS(X) X(sample)
 #define SAMPLE_PROTOCOLS(PLAIN, WITH_ROUTES) WITH_ROUTES(sample)
 #define SAMPLE_ENCODINGS(X) X(sample)

@@ -6,6 +6,7 @@
 // With --streams, every seed runs the stream world (sim_stream.h).
 // With --repair, every seed repairs and recovers queues (sim_repair.h).
 // With --nodes, every seed runs whole nodes and their clients (node/world.h); with --engine, none does.
+// With --queues-on NAME, every seed runs whole nodes whose queues are on that engine.
 // With --both and --seconds, a third of the time goes to --engine and the rest to --nodes, each with its report.
 // The last line of output is JSON. Exit status 1 if anything was violated.
 #include "node/base/log.h"
@@ -39,6 +40,7 @@ static bool is_garbled;          // Streams only, and their packets arrive with 
 static bool is_streams_only;     // Otherwise one seed in seven runs streams.
 static bool is_repair_only;      // Otherwise one seed in fourteen runs repairs.
 static const struct world_workload *only_workload;  // Of whole nodes; or NULL.
+static char on_engine[64];                          // With --queues-on, its variable for make.
 static bool is_nodes_only;       // Otherwise one seed in seven runs whole nodes,
 static bool is_engine_only;      // or with this, none.
 static bool needs_all_branches;  // The run fails unless it reaches every mark of node/base/rare.h.
@@ -169,6 +171,9 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
 // What `make sim` needs, besides the seed, to run it again.
 static const char *make_variables(void)
 {
+    if (on_engine[0] != '\0') {
+        return on_engine;
+    }
     if (only_workload == &workload_pipelines) {
         return "PIPELINES=1 ";
     }
@@ -389,9 +394,12 @@ int main(int argc, char **argv)
             is_one = true;
         } else if (strcmp(argv[i], "--jobs") == 0) {
             jobs = strtoull(value, NULL, 10);
+        } else if (strcmp(argv[i], "--queues-on") == 0 && (only_workload = world_workload_on_engine(value))) {
+            snprintf(on_engine, sizeof(on_engine), "QUEUES_ON=%s ", value);
+            is_nodes_only = true;
         } else {
             fprintf(stderr, "usage: sim [--streams|--garbled|--repair|--nodes|--scripts|--standby|--pipelines|--engine|--both] "
-                            "[--seeds N | --seconds T] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
+                            "[--queues-on ENGINE] [--seeds N | --seconds T] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
             return 2;
         }
         i++;

@@ -88,6 +88,13 @@ def test_a_seed_of_whole_nodes_is_the_same_run_alone_and_after_others():
     assert int(together["trace"], 16) == sum(alone) % 2**64
 
 
+@pytest.mark.parametrize("first, seeds", [(1, 16), pytest.param(17, 2 * MANY_SEEDS, marks=pytest.mark.long)])
+def test_whole_nodes_with_queues_on_the_sample_engine_have_no_violation(first, seeds):
+    report = simulate("--queues-on", "unanimous", "--first", first, "--seeds", seeds)
+    assert report["node_seeds"] == seeds and report["crashes"] > 0 and report["partitions"] > 0
+    assert report["commits_on_further_engines"] > 0
+
+
 def test_telling_the_story_does_not_change_the_run():
     assert simulate("--nodes", "--seed", 1, "--verbose")["trace"] == simulate("--nodes", "--seed", 1)["trace"]
 

@@ -139,11 +139,11 @@ static json_t *fetch_list(const struct fetcher *f, const json_t *question, json_
 
 static json_t *fetch_replicas(const struct fetcher *f, const json_t *row)
 {
-    const bool is_raft = strcmp(text_at(row, "engine"), "raft") == 0;
-    if (!is_raft && strcmp(text_at(row, "engine"), "follow") != 0) {
+    const char *engine = text_at(row, "engine");
+    if (engine[0] == '\0' || strcmp(engine, "solo") == 0) {
         return NULL;
     }
-    json_t *request = request_of(f, is_raft ? "quorum_status" : "stream_status");
+    json_t *request = request_of(f, strcmp(engine, "follow") == 0 ? "stream_status" : "quorum_status");
     json_array_append(json_object_get(request, "args"), json_object_get(row, "name"));
     set_option(request, "vhost", text_at(row, "vhost"));
     return fetch_rows(f, request, NULL, NULL);

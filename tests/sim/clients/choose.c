@@ -11,7 +11,7 @@ enum sink_kind choose_queue_kind(const struct run *run)
 {
     static const enum sink_kind KINDS[] = {SINK_QUORUM,  SINK_QUORUM,  SINK_QUORUM,
                                            SINK_CLASSIC, SINK_CLASSIC, SINK_CLASSIC_ON_RAFT};
-    return KINDS[run_pick(run, sizeof(KINDS) / sizeof(KINDS[0]))];
+    return run->topology.engine ? SINK_QUORUM : KINDS[run_pick(run, sizeof(KINDS) / sizeof(KINDS[0]))];
 }
 
 enum sink_kind choose_sink_kind(const struct run *run)

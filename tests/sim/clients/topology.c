@@ -61,7 +61,8 @@ json_t *topology_queue(struct topology *t, const char *vhost, const char *name, 
     json_t *arguments = NULL;
     switch (kind) {
     case SINK_QUORUM:
-        arguments = json_pack("{s:s, s:i}", "x-queue-type", "quorum", "x-delivery-limit", -1);
+        arguments = json_pack("{s:s, s:i, s:s*}", "x-queue-type", "quorum", "x-delivery-limit", -1,
+                              "x-consensus-engine", t->engine);
         break;
     case SINK_CLASSIC_ON_RAFT:
         arguments = json_pack("{s:s, s:s}", "x-queue-type", "classic", "x-consensus-engine", "raft");

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Which workload a seed runs, and the settings that all of them vary.
 #include "tests/sim/clients/workload.h"
+#include "consensus/consensus.h"
 #include "node/base/level.h"
 #include "tests/sim/node/operations.h"
 
@@ -21,6 +22,10 @@ static bool is_replicated(const struct run *run, const struct client_style *styl
 
 void workload_may_lose_data(struct run *run, uint64_t one_in)
 {
+    // Queues that can spare no voter wait for recover_queue after such a loss, and no operator here runs it.
+    if (run->topology.engine && quorum_spare(consensus_engine(run->topology.engine)->quorum, 3, 3) == 0) {
+        return;
+    }
     for (uint32_t i = 0; i < run->clients_count; i++) {
         if (!is_replicated(run, &run->clients[i]->style)) {
             return;
@@ -112,6 +117,21 @@ WORKLOAD(pace);
 WORKLOAD(floods);
 WORKLOAD(quotas);
 WORKLOAD(compatibility);
+
+static const char *chosen_engine;
+
+static void workload_on_engine(struct run *run)
+{
+    run->topology.engine = chosen_engine;
+    workload_queues(run);
+}
+WORKLOAD(on_engine);
+
+const struct world_workload *world_workload_on_engine(const char *engine)
+{
+    chosen_engine = engine;
+    return consensus_engine(engine) ? &on_engine : NULL;
+}
 
 const struct world_workload *world_workload_of(uint64_t seed)
 {

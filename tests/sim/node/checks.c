@@ -92,7 +92,8 @@ static void count_changes(struct sim_counters *c, const struct replica_seen *bef
     }
 }
 
-void kernel_saw_replica(uint64_t group, uint64_t replica_id, const struct consensus_status *st)
+void kernel_saw_replica(uint64_t group, uint64_t replica_id, const char *engine,
+                        const struct consensus_status *st)
 {
     struct machine *m = thread_machine();
     struct replica_seen *seen = find_or_add(&m->replicas, group, sizeof(*seen));
@@ -104,6 +105,9 @@ void kernel_saw_replica(uint64_t group, uint64_t replica_id, const struct consen
     // A blank node has a metadata group of its own until it joins.
     if (!wrong && st->role == ROLE_LEADER && m->world->phase != PHASE_FORMING) {
         wrong = check_leader(m, group, replica_id, st);
+        if (strcmp(engine, "raft") != 0 && st->commit > seen->commit) {
+            world_count(m->world, "commits_on_further_engines", 1);
+        }
     }
     if (wrong) {
         sim_violation(

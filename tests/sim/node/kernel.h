@@ -94,7 +94,8 @@ uint32_t kernel_level_to_propose(uint32_t wanted);
 void kernel_saw_start(void);  // The process takes clients for the first time.
 void kernel_saw_wal_file(void);
 void kernel_saw_cold_reads(uint64_t count);
-void kernel_saw_replica(uint64_t group, uint64_t replica_id, const struct consensus_status *status);
+void kernel_saw_replica(uint64_t group, uint64_t replica_id, const char *engine,
+                        const struct consensus_status *status);
 
 // ---- what the image offers (image/observer.c, image/bounds.c) ----
 

@@ -8,6 +8,8 @@ struct world_workload;
 
 // The workload of a seed. The clients define it (tests/sim/clients).
 const struct world_workload *world_workload_of(uint64_t seed);
+// The workload of queues, with all of them on that engine. NULL if the registry has no such engine.
+const struct world_workload *world_workload_on_engine(const char *engine);
 // Plays the MQTT script of the seed.
 extern const struct world_workload workload_script;
 // Default clients under planned stops (tests/sim/pipelines).

@@ -134,8 +134,8 @@ static inline void cl_check_majority(struct cluster *c, uint32_t i, uint64_t ind
             have++;
         }
     }
-    if (have <= config_voters(config) / 2) {
-        cl_fail(c, "committed without a majority of disks", index, have);
+    if (!quorum_can_commit(c->ops->quorum, config_voters(config), have)) {
+        cl_fail(c, "committed without a quorum of disks", index, have);
     }
 }
 

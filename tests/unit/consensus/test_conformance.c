@@ -1,18 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: consensus consensus/raft consensus/solo node/base
 // One script for every engine (decision 13): proposals, crashes, partitions, lost messages, read barriers, transfers and
-// changes of members. It branches on traits only. It runs raft, follow, solo and the small engine of granted_engine.h.
+// changes of members. It branches on traits and on the quorum only. It runs every engine of the registry, with those of
+// tests/samples, and the small engine of granted_engine.h.
 #include "tests/unit/consensus/granted_engine.h"
 
 // ---- fixture -----------------------------------------------------------------------------------------------------
 
-static const struct run {
-    const char *engine;
-    const struct consensus_ops *ops;  // NULL: from the registry.
+// Those with three replicas come first.
+static struct run {
+    const struct consensus_ops *ops;
     uint32_t replicas;
-} runs[] = {{"raft", NULL, 3}, {"follow", NULL, 3}, {"granted", &granted_ops, 3},
-            {"raft", NULL, 1}, {"follow", NULL, 1}, {"granted", &granted_ops, 1}, {"solo", NULL, 1}};
-enum { REPLICATED_RUNS = 3, RUNS = sizeof(runs) / sizeof(runs[0]) };  // Those with three replicas come first.
+} runs[2 * (CONSENSUS_ENGINES_MAX + 1)];
+static int runs_count, replicated_runs;
+
+static void add_runs(uint32_t replicas)
+{
+    for (uint32_t i = 0; consensus_engine_at(i) != NULL; i++) {
+        if (replicas == 1 || !consensus_engine_at(i)->traits.is_single) {
+            runs[runs_count++] = (struct run){consensus_engine_at(i), replicas};
+        }
+    }
+    runs[runs_count++] = (struct run){&granted_ops, replicas};
+}
 
 static struct cluster c;
 static struct config members;  // What is granted to an engine that does not elect itself.
@@ -38,12 +48,10 @@ static void lose_packets(struct cluster *cluster, struct cl_packet *p)
     }
 }
 
-static void open_cluster(int number)
+static void open_group(const struct consensus_ops *ops, uint32_t replicas)
 {
-    const struct run *run = &runs[number];
-    cl_init(&c, run->replicas, run->replicas, 7);
-    c.ops = run->ops != NULL ? run->ops : consensus_engine(run->engine);
-    ck_assert_ptr_nonnull(c.ops);
+    cl_init(&c, replicas, replicas, 7);
+    c.ops = ops;
     c.on_packet = lose_packets;
     members = c.initial;
     cut_off = loss_percent = 0;
@@ -53,7 +61,25 @@ static void open_cluster(int number)
     }
 }
 
+static void open_cluster(int number)
+{
+    open_group(runs[number].ops, runs[number].replicas);
+}
+
 // ---- helpers -----------------------------------------------------------------------------------------------------
+
+// Whether three voters go on without one of them.
+static bool has_spare(void)
+{
+    return quorum_spare(c.ops->quorum, 3, 3) > 0;
+}
+
+// A leader becomes ready with its first commit, so one that has too few voters for that is taken as it is.
+static bool serves(const struct consensus_status *st)
+{
+    const uint32_t reached = c.count - (uint32_t)__builtin_popcount(cut_off);
+    return st->is_ready || !quorum_can_commit(c.ops->quorum, c.count, reached);
+}
 
 static uint32_t leader_of(uint64_t *term)
 {
@@ -62,7 +88,7 @@ static uint32_t leader_of(uint64_t *term)
         struct consensus_status st;
         if (c.nodes[i].r != NULL) {
             cl_status(&c, i, &st);
-            if (st.role == ROLE_LEADER && st.is_ready && st.term >= *term) {
+            if (st.role == ROLE_LEADER && serves(&st) && st.term >= *term) {
                 *term = st.term;
                 leader = i;
             }
@@ -162,12 +188,16 @@ static void everybody_has(uint64_t index)
     cl_check_matching(&c);
 }
 
-// The others take the node for dead. The node itself is not told, so it goes on as if it led.
+// The others take the node for dead. The node itself is not told, so it goes on as if it led. Voters that can spare
+// nobody need not campaign until its node seems to be back.
 static uint32_t depose(uint32_t leader)
 {
     cut_off = 1u << leader;
     for (uint32_t i = 1; i <= c.count; i++) {
         cl_alive(&c, i, leader, false);
+        if (!has_spare()) {
+            cl_alive(&c, i, leader, true);
+        }
     }
     return lead(status_of(leader).term);
 }
@@ -239,7 +269,7 @@ static bool deposed_leader_answers_a_barrier(void)
     }
     ck_assert_uint_gt(c.nodes[old].reads_done, 0);
     c.nodes[old].reads_done = 0;
-    ck_assert(commits(depose(old), 3));
+    ck_assert_int_eq(commits(depose(old), 3), has_spare());
     (void)ask_barrier(old, 2);
     ck_assert(cl_settle(&c));
     for (uint32_t i = 0; i < late_count; i++) {
@@ -417,6 +447,76 @@ START_TEST(who_grants_epochs_is_as_the_traits_say)
 }
 END_TEST
 
+START_TEST(an_engines_quorums_overlap_at_every_size)
+{
+    const struct quorum *q = runs[_i].ops->quorum;
+    for (uint32_t voters = 1; voters <= LIMIT_VOTERS; voters++) {
+        ck_assert(quorum_is_available(q, voters, voters));
+        ck_assert_uint_gt(q->to_commit(voters) + q->to_elect(voters), voters);
+        ck_assert_uint_gt(2 * q->to_elect(voters), voters);
+    }
+}
+END_TEST
+
+// Tries each size of group with each number of voters that the leader reaches. The rest of the program believes the
+// quorum, so the engine must neither do with fewer nor need more.
+static bool commits_as_its_quorum_says(const struct consensus_ops *ops)
+{
+    bool agrees = true;
+    for (uint32_t voters = 2; voters <= LIMIT_VOTERS; voters++) {
+        for (uint32_t present = 1; present <= voters; present++) {
+            open_group(ops, voters);
+            const uint32_t leader = lead(0);
+            for (uint32_t i = present; i < voters; i++) {
+                cut_off |= 1u << ((leader - 1 + i) % voters + 1);
+            }
+            agrees &= commits(leader, 1) == quorum_can_commit(ops->quorum, voters, present);
+            cl_deinit(&c);
+        }
+    }
+    return agrees;
+}
+
+START_TEST(an_engine_commits_exactly_when_its_quorum_says_so)
+{
+    ck_assert(commits_as_its_quorum_says(runs[_i].ops));
+}
+END_TEST
+
+START_TEST(an_engine_that_needs_more_voters_than_it_says_is_found_out)
+{
+    struct consensus_ops faulty = *consensus_engine("unanimous");
+    faulty.quorum = &quorum_of_majorities;
+    ck_assert(!commits_as_its_quorum_says(&faulty));
+}
+END_TEST
+
+// The leader is among the nodes that die.
+START_TEST(survivors_get_a_ready_leader_exactly_when_the_quorum_says_so)
+{
+    for (uint32_t voters = 2; runs[_i].ops->traits.elects_itself && voters <= LIMIT_VOTERS; voters++) {
+        for (uint32_t present = 1; present < voters; present++) {
+            open_group(runs[_i].ops, voters);
+            const uint32_t old = lead(0);
+            uint64_t term = status_of(old).term + 1;
+            for (uint32_t k = 0; k < voters - present; k++) {
+                const uint32_t dead = (old - 1 + k) % voters + 1;
+                cut_off |= 1u << dead;
+                for (uint32_t i = 1; i <= voters; i++) {
+                    cl_alive(&c, i, dead, false);
+                }
+            }
+            for (int ticks = 0; ticks < 50 && cl_tick(&c); ticks++) {
+                ck_assert(cl_settle(&c));
+            }
+            const uint32_t leader = leader_of(&term);
+            ck_assert_int_eq(leader != 0 && status_of(leader).is_ready, quorum_is_available(c.ops->quorum, voters, present));
+            cl_deinit(&c);
+        }
+    }
+}
+END_TEST
+
 START_TEST(a_leader_in_a_minority_commits_nothing_and_gives_up_its_entries)
 {
     open_cluster(_i);
@@ -424,7 +524,7 @@ START_TEST(a_leader_in_a_minority_commits_nothing_and_gives_up_its_entries)
     ck_assert(commits(old, 4));
     const uint32_t leader = depose(old);
     ck_assert(!commits(old, 7));
-    ck_assert(commits(leader, 2));
+    ck_assert_int_eq(commits(leader, 2), has_spare());
     const uint64_t last = status_of(leader).last;
     heal(leader);
     ck_assert_int_eq(status_of(old).role, ROLE_FOLLOWER);
@@ -439,7 +539,7 @@ START_TEST(a_follower_that_was_cut_off_catches_up)
     open_cluster(_i);
     const uint32_t leader = lead(0), follower = leader % c.count + 1;
     cut_off = 1u << follower;
-    ck_assert(commits(leader, 200));
+    ck_assert_int_eq(commits(leader, 200), has_spare());
     ck_assert_uint_lt(status_of(follower).last, status_of(leader).last);
     heal(leader);
     everybody_has(status_of(leader).last);
@@ -495,8 +595,7 @@ START_TEST(an_engine_that_answers_read_barriers_alone_is_found_out)
 {
     struct consensus_ops faulty = granted_ops;
     faulty.read_barrier = read_barrier_alone;
-    open_cluster(REPLICATED_RUNS - 1);
-    ck_assert_ptr_eq(c.ops, &granted_ops);
+    open_group(&granted_ops, 3);
     c.ops = &faulty;
     ck_assert(deposed_leader_answers_a_barrier());
     cl_deinit(&c);
@@ -543,10 +642,11 @@ START_TEST(a_new_member_counts_and_a_removed_one_does_not)
         members.members[removed - 1] = (struct member){.replica_id = added, .node_id = added, .is_voter = true};
         ck_assert_uint_eq(lead(status_of(leader).term), leader);
     }
-    cut_off = 1u << kept | 1u << removed;
+    const uint32_t spared = has_spare() ? 1u << kept : 0;
+    cut_off = spared | 1u << removed;
     ck_assert(commits(leader, 2));
     ck_assert_uint_eq(status_of(added).last, status_of(leader).last);
-    cut_off = 1u << kept | 1u << added;
+    cut_off = spared | 1u << added;
     cl_link_reset(&c, leader, removed);
     ck_assert(!commits(leader, 2));
     cl_deinit(&c);
@@ -584,10 +684,10 @@ static void take_over(const struct consensus_ops *ops)
 
 START_TEST(an_engine_that_takes_over_keeps_the_term_and_what_is_on_its_way_to_the_disk)
 {
-    for (int from = REPLICATED_RUNS; from < RUNS; from++) {
-        const struct consensus_ops *successor = consensus_engine(runs[_i].engine);
+    for (int from = replicated_runs; from < runs_count; from++) {
+        const struct consensus_ops *successor = runs[_i].ops;
         open_cluster(from);
-        if (successor != NULL && successor->traits.takes_over && c.ops->traits.takes_over) {
+        if (successor->traits.takes_over && c.ops->traits.takes_over) {
             const struct consensus_status before = status_of(lead(0));
             disks(false);
             ck_assert(!commits(1, 3));
@@ -605,27 +705,34 @@ END_TEST
 
 int main(void)
 {
+    add_runs(3);
+    replicated_runs = runs_count;
+    add_runs(1);
     Suite *suite = suite_create("engine conformance");
     TCase *tc = tcase_create("every engine");
     tcase_set_timeout(tc, 60);
-    tcase_add_loop_test(tc, proposals_get_consecutive_indexes_and_are_committed_everywhere, 0, RUNS);
-    tcase_add_loop_test(tc, commit_waits_for_disks_where_the_contract_says_so, 0, RUNS);
-    tcase_add_loop_test(tc, what_is_committed_survives_every_crash, 0, RUNS);
-    tcase_add_loop_test(tc, a_stale_disk_completion_changes_nothing, 0, RUNS);
-    tcase_add_loop_test(tc, the_log_goes_on_behind_a_snapshot, 0, RUNS);
-    tcase_add_loop_test(tc, a_read_barrier_sees_what_was_committed_before_it, 0, RUNS);
-    tcase_add_loop_test(tc, an_idle_group_wants_no_timer, 0, RUNS);
-    tcase_add_loop_test(tc, who_grants_epochs_is_as_the_traits_say, 0, RUNS);
-    tcase_add_loop_test(tc, a_leader_in_a_minority_commits_nothing_and_gives_up_its_entries, 0, REPLICATED_RUNS);
-    tcase_add_loop_test(tc, a_follower_that_was_cut_off_catches_up, 0, REPLICATED_RUNS);
-    tcase_add_loop_test(tc, messages_may_be_lost_repeated_and_overtaken, 0, REPLICATED_RUNS);
-    tcase_add_loop_test(tc, a_deposed_leader_answers_no_read_barrier, 0, REPLICATED_RUNS);
+    tcase_add_loop_test(tc, proposals_get_consecutive_indexes_and_are_committed_everywhere, 0, runs_count);
+    tcase_add_loop_test(tc, commit_waits_for_disks_where_the_contract_says_so, 0, runs_count);
+    tcase_add_loop_test(tc, what_is_committed_survives_every_crash, 0, runs_count);
+    tcase_add_loop_test(tc, a_stale_disk_completion_changes_nothing, 0, runs_count);
+    tcase_add_loop_test(tc, the_log_goes_on_behind_a_snapshot, 0, runs_count);
+    tcase_add_loop_test(tc, a_read_barrier_sees_what_was_committed_before_it, 0, runs_count);
+    tcase_add_loop_test(tc, an_idle_group_wants_no_timer, 0, runs_count);
+    tcase_add_loop_test(tc, who_grants_epochs_is_as_the_traits_say, 0, runs_count);
+    tcase_add_loop_test(tc, an_engines_quorums_overlap_at_every_size, replicated_runs, runs_count);
+    tcase_add_loop_test(tc, an_engine_commits_exactly_when_its_quorum_says_so, 0, replicated_runs);
+    tcase_add_test(tc, an_engine_that_needs_more_voters_than_it_says_is_found_out);
+    tcase_add_loop_test(tc, survivors_get_a_ready_leader_exactly_when_the_quorum_says_so, 0, replicated_runs);
+    tcase_add_loop_test(tc, a_leader_in_a_minority_commits_nothing_and_gives_up_its_entries, 0, replicated_runs);
+    tcase_add_loop_test(tc, a_follower_that_was_cut_off_catches_up, 0, replicated_runs);
+    tcase_add_loop_test(tc, messages_may_be_lost_repeated_and_overtaken, 0, replicated_runs);
+    tcase_add_loop_test(tc, a_deposed_leader_answers_no_read_barrier, 0, replicated_runs);
     tcase_add_test(tc, an_engine_that_answers_read_barriers_alone_is_found_out);
-    tcase_add_loop_test(tc, leadership_is_handed_over_with_all_entries, 0, RUNS);
-    tcase_add_loop_test(tc, a_new_member_counts_and_a_removed_one_does_not, 0, REPLICATED_RUNS);
-    tcase_add_loop_test(tc, a_single_engine_admits_no_member_and_no_engine_removes_the_last, REPLICATED_RUNS, RUNS);
+    tcase_add_loop_test(tc, leadership_is_handed_over_with_all_entries, 0, runs_count);
+    tcase_add_loop_test(tc, a_new_member_counts_and_a_removed_one_does_not, 0, replicated_runs);
+    tcase_add_loop_test(tc, a_single_engine_admits_no_member_and_no_engine_removes_the_last, replicated_runs, runs_count);
     tcase_add_loop_test(tc, an_engine_that_takes_over_keeps_the_term_and_what_is_on_its_way_to_the_disk,
-                        REPLICATED_RUNS, RUNS);
+                        replicated_runs, runs_count);
     suite_add_tcase(suite, tc);
     SRunner *runner = srunner_create(suite);
     srunner_run_all(runner, CK_NORMAL);

@@ -78,7 +78,7 @@ static void observe_replica(void *ctx, struct group *g)
     if (g->replica && group_can_replicate(g)) {
         struct consensus_status status;
         group_status(g, &status);
-        kernel_saw_replica(group_id(g), g->replica_id, &status);
+        kernel_saw_replica(group_id(g), g->replica_id, g->ops->name, &status);
         if (g->ops->check) {
             g->ops->check(g->replica);
         }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The planner's choices, by example and over seeded random clusters.
 // links: node/broker node/base
+#include "consensus/consensus.h"
 #include "node/base/env.h"
 #include "node/broker/placement/planner.h"
 #include "tests/unit/suite.h"
@@ -8,6 +9,7 @@
 #include <string.h>
 
 #define MAJORITY (&quorum_of_majorities)
+#define EVERY_VOTER (consensus_engine("unanimous")->quorum)  // The engine of tests/samples.
 
 // ---- fixture ----
 
@@ -232,6 +234,30 @@ START_TEST(a_new_queue_takes_a_zone_that_is_down_only_while_it_keeps_a_majority)
 }
 END_TEST
 
+START_TEST(a_new_queue_that_needs_every_voter_takes_no_zone_that_is_down)
+{
+    zones("aabbcc");
+    uint32_t chosen[LIMIT_VOTERS];
+    node(5)->is_up = node(6)->is_up = false;
+    ck_assert_uint_eq(planner_place(&cluster, EVERY_VOTER, 2, 3, chosen), 3);
+    ck_assert(chosen[0] == 2 && chosen[1] == 3 && chosen[2] == 1);
+}
+END_TEST
+
+START_TEST(a_queue_that_needs_every_voter_is_left_alone_while_one_is_down)
+{
+    zones("----");
+    node(2)->is_leaving = true;
+    node(3)->is_up = false;
+    struct planner_queue q = queue_on("123");
+    assert_move(&q, 2, 4);
+    q.quorum = EVERY_VOTER;
+    assert_next(&q, PLANNER_WAIT);
+    node(3)->is_up = true;
+    assert_move(&q, 2, 4);
+}
+END_TEST
+
 START_TEST(voters_stay_where_the_zones_allow_it_and_leave_a_leaving_node)
 {
     zones("aaabc");
@@ -410,6 +436,8 @@ int main(void)
     tcase_add_test(t, balancing_fills_an_empty_node_from_its_own_zone);
     tcase_add_test(t, a_group_on_all_nodes_is_smaller_if_a_zone_would_hold_half_of_it);
     tcase_add_test(t, a_new_queue_takes_a_zone_that_is_down_only_while_it_keeps_a_majority);
+    tcase_add_test(t, a_new_queue_that_needs_every_voter_takes_no_zone_that_is_down);
+    tcase_add_test(t, a_queue_that_needs_every_voter_is_left_alone_while_one_is_down);
     tcase_add_test(t, voters_stay_where_the_zones_allow_it_and_leave_a_leaving_node);
     tcase_add_test(t, moves_end_with_every_place_filled_and_no_avoidable_majority_in_a_zone);
     tcase_add_test(t, new_groups_survive_any_zone_whenever_a_group_of_their_size_can);
