@@ -103,8 +103,10 @@ struct broker_result {
     uint16_t code;         // AMQP reply code (0 if RC_OK).
     bool is_connection_error;  // Else a channel error.
     bool is_created;       // A declaration has made a new queue.
+    bool is_bad_argument;  // The failure is an argument that a queue cannot have.
     char text[256];        // Explanation part of the reply text.
     uint64_t messages, consumers;  // Of a queue that was declared or deleted with `wants_counts`; else 0.
+    uint64_t unready;              // The messages of a deleted queue that were not done with, beside the ready ones.
     uint32_t leader_node;          // The node that has reported the counts of a declared queue, or 0.
 };
 

@@ -122,10 +122,21 @@ void op_fail(struct op *op, enum rc rc, uint16_t code, bool is_connection_error,
     end(op);
 }
 
+void op_refuse_argument(struct op *op, const char *format, ...)
+{
+    op->result = (struct broker_result){.rc = RC_INVALID, .code = REPLY_PRECONDITION_FAILED, .is_bad_argument = true};
+    va_list args;
+    va_start(args, format);
+    vsnprintf(op->result.text, sizeof(op->result.text), format, args);
+    va_end(args);
+    end(op);
+}
+
 static void set_ok(struct op *op)
 {
     op->result = (struct broker_result){.rc = RC_OK, .messages = op->result.messages, .consumers = op->result.consumers,
-                                        .is_created = op->result.is_created, .leader_node = op->result.leader_node};
+                                        .unready = op->result.unready, .is_created = op->result.is_created,
+                                        .leader_node = op->result.leader_node};
 }
 
 void op_ok(struct op *op)

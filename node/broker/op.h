@@ -68,6 +68,7 @@ void op_ok(struct op *op);
 void op_ok_found(struct op *op, struct meta_path found);
 // Channel error.
 #define op_refuse(op, rc, code, ...) op_fail(op, rc, code, false, __VA_ARGS__)
+void op_refuse_argument(struct op *op, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void op_fail_without_majority(struct op *op, enum rc rc);
 // Runs op->again after a read barrier.
 void op_fence(struct op *op);

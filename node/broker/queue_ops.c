@@ -50,19 +50,17 @@ static bool resolve_type(struct op *op, enum queue_type *out)
     struct table_value asked;
     if (table_find(op->arguments, "x-queue-type", &asked)) {
         if (asked.type != TABLE_STRING) {
-            op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
-                      "invalid arg 'x-queue-type' for queue '%.*s' in vhost '%s': {unacceptable_type,%s}",
-                      SPAN_ARGS(op->name), op->vhost, table_type_name(asked.type));
+            op_refuse_argument(op, "invalid arg 'x-queue-type' for queue '%.*s' in vhost '%s': {unacceptable_type,%s}",
+                               SPAN_ARGS(op->name), op->vhost, table_type_name(asked.type));
             return false;
         }
         if (queue_type_parse(asked.bytes, out)) {
             return true;
         }
         if (asked.bytes.len > 0 && !span_equal(asked.bytes, span_str("undefined"))) {
-            op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
-                      "invalid arg 'x-queue-type' for queue '%.*s' in vhost '%s': "
-                      "\"unsupported queue type '%.*s'\"",
-                      SPAN_ARGS(op->name), op->vhost, SPAN_ARGS(asked.bytes));
+            op_refuse_argument(op, "invalid arg 'x-queue-type' for queue '%.*s' in vhost '%s': "
+                               "\"unsupported queue type '%.*s'\"",
+                               SPAN_ARGS(op->name), op->vhost, SPAN_ARGS(asked.bytes));
             return false;
         }
     }
@@ -116,9 +114,8 @@ static bool check_old_timeout(struct op *op, enum queue_type type)
 {
     if (policy_has_old_timeout(type, op->arguments) &&
         !compatibility_accepts(op_vhost(op), op->connection, BEHAVIOUR_TIMEOUT_ARGUMENTS)) {
-        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
-                  "invalid arg 'x-consumer-timeout' for queue '%.*s' in vhost '%s' of queue type %s",
-                  SPAN_ARGS(op->name), op->vhost, queue_type_traits(type)->module);
+        op_refuse_argument(op, "invalid arg 'x-consumer-timeout' for queue '%.*s' in vhost '%s' of queue type %s",
+                           SPAN_ARGS(op->name), op->vhost, queue_type_traits(type)->module);
         return false;
     }
     return true;
@@ -129,10 +126,9 @@ static bool check_strategy(struct op *op, enum queue_type type)
     struct table_value strategy;
     if (policy_strategy_is_new(type) && table_find(op->arguments, "x-" POLICY_STRATEGY, &strategy) &&
         !feature_is_enabled(FEATURE_SAFE_DEAD_LETTERS, broker_level(op->broker))) {
-        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
-                  "invalid arg 'x-" POLICY_STRATEGY "' for queue '%.*s' in vhost '%s': a classic queue needs "
-                  "cluster level %u for it",
-                  SPAN_ARGS(op->name), op->vhost, feature_level(FEATURE_SAFE_DEAD_LETTERS));
+        op_refuse_argument(op, "invalid arg 'x-" POLICY_STRATEGY "' for queue '%.*s' in vhost '%s': a classic queue needs "
+                           "cluster level %u for it",
+                           SPAN_ARGS(op->name), op->vhost, feature_level(FEATURE_SAFE_DEAD_LETTERS));
         return false;
     }
     return true;
@@ -144,17 +140,15 @@ static bool check_arguments(struct op *op, enum queue_type type, bool checks_pla
     bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why) &&
                     (!checks_placement || broker_placement_tag_check(op->broker, op->arguments, true, &why));
     if (!is_valid) {
-        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s", (int)why.len, (const char *)why.ptr);
+        op_refuse_argument(op, "%.*s", (int)why.len, (const char *)why.ptr);
     } else if (!policy_check_engine_argument(type, op->is_durable, op->arguments, &why)) {
         is_valid = false;
-        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
-                  "invalid arg 'x-" POLICY_ENGINE "' for queue '%.*s' in vhost '%s': %.*s",
-                  SPAN_ARGS(op->name), op->vhost, (int)why.len, (const char *)why.ptr);
+        op_refuse_argument(op, "invalid arg 'x-" POLICY_ENGINE "' for queue '%.*s' in vhost '%s': %.*s",
+                           SPAN_ARGS(op->name), op->vhost, (int)why.len, (const char *)why.ptr);
     } else if (!policy_check_sync_argument(op->is_durable, op->arguments, &why)) {
         is_valid = false;
-        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
-                  "invalid arg 'x-" POLICY_SYNC "' for queue '%.*s' in vhost '%s': %.*s", SPAN_ARGS(op->name),
-                  op->vhost, (int)why.len, (const char *)why.ptr);
+        op_refuse_argument(op, "invalid arg 'x-" POLICY_SYNC "' for queue '%.*s' in vhost '%s': %.*s",
+                           SPAN_ARGS(op->name), op->vhost, (int)why.len, (const char *)why.ptr);
     }
     buf_deinit(&why);
     return is_valid && check_strategy(op, type);

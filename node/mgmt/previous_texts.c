@@ -2,6 +2,7 @@
 // The texts of release 0.8.0. This file goes with the release after 0.9.0.
 #include "node/mgmt/previous_texts.h"
 #include "node/base/buf.h"
+#include "node/base/reply_code.h"
 #include "node/mgmt/fields.h"
 #include <string.h>
 
@@ -25,6 +26,14 @@ enum error_code previous_texts_code(const json_t *answer)
         }
     }
     return ERROR_CODE_NONE;
+}
+
+uint16_t previous_texts_link_code(const json_t *answer)
+{
+    const uint16_t code = (uint16_t)count_or(answer, "link_code", 0);
+    const bool lacks_vhost =
+        code == REPLY_NOT_ALLOWED && strstr(text_at(answer, "error"), "NOT_ALLOWED - vhost ");
+    return lacks_vhost ? REPLY_INVALID_PATH : code;
 }
 
 // The text of a refusal that this node has given names the other node, and so does not count.

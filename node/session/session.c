@@ -185,7 +185,9 @@ bool session_open(struct session *session, struct span vhost, struct session_err
     }
     struct broker_vhost *v = broker_vhost_find(b, vhost);
     if (!v) {
-        return session_refuse(error, REPLY_NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
+        // A standby tells this cause from the others by its code. Clients get RabbitMQ's.
+        return session_refuse(error, session->is_standby ? REPLY_INVALID_PATH : REPLY_NOT_ALLOWED,
+                              "vhost %.*s not found", SPAN_TEXT(vhost));
     }
     if (session->is_standby && !(session->user.roles & USER_ADMINISTRATOR)) {
         return session_refuse(error, REPLY_ACCESS_REFUSED,

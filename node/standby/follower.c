@@ -4,6 +4,7 @@
 #include "node/base/reply_code.h"
 #include "node/broker/watch.h"
 #include "node/mgmt/fields.h"
+#include "node/mgmt/previous_texts.h"
 #include "node/standby/inventory.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -119,9 +120,8 @@ bool follower_accepts(struct follower *f, const json_t *answer)
         return f->end == FOLLOWER_GOES_ON;
     }
     const char *error = text_at(answer, "error"), *condition = text_at(answer, "condition");
-    const bool is_vhost_gone = f->progress.fields.cluster != 0 &&
-                               count_or(answer, "link_code", 0) == REPLY_NOT_ALLOWED &&
-                               strstr(error, " not found");
+    const bool is_vhost_gone =
+        f->progress.fields.cluster != 0 && previous_texts_link_code(answer) == REPLY_INVALID_PATH;
     char why[STANDBY_TEXT_BYTES];
     snprintf(why, sizeof(why), "%s%s",
              json_object_get(answer, "link_code") ? "" : "the primary refuses: ", error);

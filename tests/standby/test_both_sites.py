@@ -179,3 +179,14 @@ def test_a_site_of_the_previous_release_works_in_both_roles(old_is_first):
             first.ctl("promote_standby", "--force")
             second.await_state("handed_over")
             assert [first.contents(kind) for kind in KINDS] == [bodies(10), [*bodies(10), b"new"], bodies(10)]
+
+
+@pytest.mark.long
+def test_a_primary_of_the_previous_release_is_understood_when_its_vhost_is_gone():
+    with Cluster(1, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as old, Cluster(1) as new:
+        with Pair(old, new) as pair:
+            pair.fill()
+            pair.follow()
+            pair.primary.delete("vhosts", pair.primary.vhost)
+            pair.standby.await_state("diverged", "not found")
+            StandbySite(old, pair.primary.vhost)

@@ -62,7 +62,8 @@ bool amqp10_request_deny(struct amqp10_request *r, const struct session_error *e
 bool amqp10_request_succeeded(struct amqp10_request *r)
 {
     const struct broker_result *a = &r->client->answer;
-    if (a->code == REPLY_PRECONDITION_FAILED && (a->rc == RC_FULL || a->rc == RC_CONFLICT)) {
+    if (a->code == REPLY_PRECONDITION_FAILED &&
+        (a->rc == RC_FULL || a->rc == RC_CONFLICT || a->is_bad_argument)) {
         return amqp10_request_fail(r, a->rc == RC_FULL ? 403 : 409, "%s", a->text);
     }
     if (a->rc == RC_UNSUPPORTED) {

@@ -93,10 +93,7 @@ void amqp10_queue_put(struct amqp10_request *r)
     if (awaits_node(r)) {
         return;
     }
-    if (c->answers > 0 && c->answer.code == REPLY_PRECONDITION_FAILED &&
-        strncmp(c->answer.text, "invalid arg", 11) == 0) {
-        amqp10_request_fail(r, 409, "%s", c->answer.text);
-    } else if (c->answers > 0) {
+    if (c->answers > 0) {
         describe_declared(r);
     } else if (r->name.len == 0) {
         amqp10_request_fail(r, 400, "a queue needs a name");

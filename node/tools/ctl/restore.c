@@ -151,6 +151,7 @@ static json_t *import(struct restore *r, json_t *definitions)
 static json_t *note_failure(struct restore *r, json_t *entry, json_t *answer)
 {
     if (!backup_is_about_queue(answer)) {
+        r->has_stopped = true;
         return backup_queue_error(stopped, entry, answer);
     }
     json_array_append_new(r->failures,
@@ -565,12 +566,11 @@ static void advise(const struct restore *r, struct buf *text)
 // Takes `error`, and adds how to go on.
 static json_t *with_advice(const struct restore *r, json_t *error)
 {
-    const char *why = text_at(error, "error");
-    if (!r->has_definitions && !span_starts_with(span_str(why), stopped)) {
+    if (!r->has_definitions && !r->has_stopped) {
         return error;  // It is a refusal.
     }
     struct buf text = {0};
-    buf_printf(&text, "%s", why);
+    buf_printf(&text, "%s", text_at(error, "error"));
     advise(r, &text);
     json_object_set_new(error, "error", json_span(buf_span(&text)));
     buf_deinit(&text);

@@ -36,6 +36,7 @@ struct restore {
     json_t *expiring;        // The names of the vhosts in which a restored queue has x-expires.
     uint64_t delayed_at_ms;  // When their expiry was last put off.
     bool has_definitions;    // They have all been written.
+    bool has_stopped;        // A request has failed as all further ones would.
     json_t *links;           // A document with the shovels and upstreams.
 };
 

@@ -110,7 +110,7 @@ static bool await(struct amqp09_wire *w, uint16_t channel, uint32_t id, struct a
     struct wire_wait wait = wire_wait_begin(&w->socket, w->address->timeout_ms);
     while (w->awaited != 0 && is_open(w, channel)) {
         if (!step(w, &wait)) {
-            wire_wait_give_up(&wait, w->address);
+            w->has_alarm = wire_wait_give_up(&wait, w->address);
         }
     }
     w->awaited = 0;
@@ -126,7 +126,7 @@ bool amqp09_wire_receive(struct amqp09_wire *w, uint32_t wait_ms, bool is_due, s
     struct wire_wait wait = wire_wait_begin(&w->socket, wait_ms);
     for (bool has_time = true; w->inbox_at == w->inbox.len; has_time = step(w, &wait)) {
         if (!has_time && is_due) {
-            wire_wait_give_up(&wait, w->address);
+            w->has_alarm = wire_wait_give_up(&wait, w->address);
         }
         if (!has_time || !is_open(w, AMQP09_MAIN_CHANNEL)) {
             return false;

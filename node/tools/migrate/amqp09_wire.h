@@ -22,6 +22,7 @@ struct amqp09_wire {
     struct read_ahead ahead;
     char failure[500];
     bool has_connected;  // Any failure has come after the socket was connected.
+    bool has_alarm;      // The failure is a wait in vain for a broker with an alarm.
     uint32_t frame_max;
     struct amqp09_channel channels[AMQP09_ASIDE_CHANNEL + 1];  // The one at 0 is the connection's own.
     uint64_t frames;                                           // That have come, without heartbeats.

@@ -11,7 +11,6 @@
 #include <sys/socket.h>
 
 enum { HEARTBEAT_BYTES = 8, HEARTBEATS_PER_TIMEOUT = 3 };
-#define BLOCKS_PUBLISHERS "which blocks publishers"
 
 static void beat(struct blocking_duty *duty)
 {
@@ -88,7 +87,7 @@ bool wire_wait_step(struct wire_wait *w, size_t partial)
     return true;
 }
 
-void wire_wait_give_up(struct wire_wait *w, const struct address *a)
+bool wire_wait_give_up(struct wire_wait *w, const struct address *a)
 {
     json_t *alarms = http_alarms(a), *alarm = json_array_get(alarms, 0);
     const char *why = interrupt_is_pending() ? "interrupted while the broker did not answer"
@@ -96,16 +95,13 @@ void wire_wait_give_up(struct wire_wait *w, const struct address *a)
     // What the kernel still holds would otherwise arrive when the alarm ends, although it counts as unsent.
     setsockopt(w->socket->fd, SOL_SOCKET, SO_LINGER, &(struct linger){.l_onoff = 1}, sizeof(struct linger));
     if (alarm) {
-        load_socket_fail(w->socket, "%s; its node %s has a %s alarm, " BLOCKS_PUBLISHERS, why,
+        load_socket_fail(w->socket, "%s; its node %s has a %s alarm, which blocks publishers", why,
                          escape_name(span_str(text_at(alarm, "node"))).text,
                          escape_name(span_str(text_at(alarm, "resource"))).text);
     } else {
         load_socket_fail(w->socket, "%s", why);
     }
+    const bool has_alarm = alarm != NULL;
     json_decref(alarms);
-}
-
-bool wire_failure_names_alarm(const char *failure)
-{
-    return strstr(failure, BLOCKS_PUBLISHERS) != NULL;
+    return has_alarm;
 }

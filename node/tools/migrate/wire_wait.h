@@ -32,6 +32,6 @@ void wire_wait_note_frame(struct wire_wait *w);  // A frame has come that is not
 // Writes, waits for a moment at most, and reads. `partial` is how much the caller has of an incomplete frame.
 // Returns false if the time is up, which an interruption brings forward. The socket stays as it is.
 bool wire_wait_step(struct wire_wait *w, size_t partial);
-// Fails the socket of a wait whose time is up. The reason names any alarm that the broker's API reports.
-void wire_wait_give_up(struct wire_wait *w, const struct address *a);
-bool wire_failure_names_alarm(const char *failure);
+// Fails the socket of a wait whose time is up. Returns whether the broker's API reports an alarm, which
+// the reason then names.
+bool wire_wait_give_up(struct wire_wait *w, const struct address *a);

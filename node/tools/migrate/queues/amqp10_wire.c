@@ -181,7 +181,7 @@ static bool step(struct amqp10_wire *w, struct wire_wait *wait)
         load_socket_fail(s, "the answer is not AMQP 1.0");
     } else if (f.size == 0) {
         if (!wire_wait_step(wait, input.len)) {
-            wire_wait_give_up(wait, w->address);
+            w->has_alarm = wire_wait_give_up(wait, w->address);
         }
     } else if (f.is_sasl) {
         w->used += f.size;

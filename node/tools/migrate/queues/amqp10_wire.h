@@ -19,6 +19,7 @@ struct amqp10_wire {
     size_t used;  // The bytes of the socket's input that have been handled.
     char failure[400];
     bool has_broker_crashed;  // The failure is an internal error of the broker.
+    bool has_alarm;           // The failure is a wait in vain for a broker with an alarm.
     enum amqp10_code awaited;
     uint32_t frame_max;
     uint32_t next_incoming, next_outgoing, peer_window;  // Of the session, in frames.

@@ -317,6 +317,7 @@ void sink_close(struct sink *k)
         source_call(s, (struct amqp_method){AMQP_EXCHANGE_DELETE_ID,
                                             .exchange_delete = {.exchange = span_str(k->exchange.name)}});
     }
+    s->is_unreachable |= (s->wire && s->wire->has_alarm) || (k->wire && k->wire->has_alarm);
     source_close(s);
     buf_deinit(&k->route);
 }

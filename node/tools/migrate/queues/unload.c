@@ -189,7 +189,7 @@ static void move_queue(struct migration *m, struct unloading *u, json_t *routes)
         move_backlog(m, &sink, u, &count.backlog);
         sink_close(&sink);
     }
-    m->is_cut_off |= sink.link.is_unreachable || wire_failure_names_alarm(sink.link.failure);
+    m->is_cut_off |= sink.link.is_unreachable;
     u->failure = sink.link.failure[0] ? json_text(sink.link.failure) : NULL;
 }
 
