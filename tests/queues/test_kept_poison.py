@@ -81,6 +81,26 @@ def test_a_retry_loop_drops_what_a_limit_of_the_user_has_removed(cluster, channe
     await_counts(cluster, "work", kept=0, ready=0)
 
 
+@pytest.mark.long
+def test_more_than_256_mib_are_kept_through_a_restart():
+    def reject_some():
+        request = {"count": 300, "ackmode": "reject_requeue_true", "encoding": "auto", "truncate": 1}
+        return Api(node).request("POST", path("queues", "/", "large", "get"), request).body
+
+    with Cluster(1) as node:
+        with node.connect("n1") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            declare(channel, "large")
+            publish(channel, "large", *(bytes([number % 256]) * 2**20 for number in range(300)))
+        while reject_some():
+            pass
+        node.do("kill", "n1")
+        node.do("start", "n1")
+        node.do("await", "n1")
+        await_counts(node, "large", kept=300, ready=0)
+
+
 def test_a_replay_moves_them_once_and_doctor_is_then_content(cluster, channel):
     declare(channel, "work")
     poison(channel, "work", *BODIES)
@@ -143,6 +163,12 @@ def test_a_dead_letter_that_no_queue_takes_is_kept_once_and_not_called_lost(clus
     assert doctor.run_line(cluster, "n2", finding["last_resort"])
     assert findings(cluster) == []
     assert take_all(channel, "work") == BODIES
+
+
+def test_a_dead_letter_exchange_without_a_route_keeps_them(cluster, channel):
+    declare(channel, "work", dead_letter_exchange="amq.direct")
+    poison(channel, "work", *BODIES)
+    await_counts(cluster, "work", kept=3, ready=0)
 
 
 def test_a_new_ttl_counts_them_although_the_queue_has_a_policy(cluster, channel):

@@ -345,8 +345,11 @@ static uint32_t count_lost(void)
 // ---- kinds of workers and queues ----
 
 static const struct habits RESTARTING[] = {
-    {.quota = 20}, {.quota = 20, .batch = 20},    {.quota = 20, .job_ms = 2000, .is_sequential = true},
-    {.quota = 1},  {.quota = 3, .prefetch = 250},
+    {.quota = 1},
+    {.quota = 20},
+    {.quota = 20, .batch = 20},
+    {.quota = 20, .job_ms = 2000, .is_sequential = true},
+    {.quota = 3, .prefetch = 250},
 };
 
 static const struct habits POISONED[] = {

@@ -80,12 +80,23 @@ END_TEST
 START_TEST(several_sequential_workers_that_restart_lose_nothing)
 {
     start(601);
-    habits = RESTARTING[_i / ENDINGS];
+    habits = RESTARTING[1 + _i / ENDINGS];  // The next test has the first.
     habits.ending = _i % ENDINGS;
     workers_count = 3;
     run_until_empty_within(2);
-    // A worker that closes after one job blames a message that it has just got, which others can do in turn.
-    ck_assert_uint_le(count_lost(), habits.quota == 1 ? workers_count : 0);
+    ck_assert_uint_eq(count_lost(), 0);
+}
+END_TEST
+
+// Each closes just after it has got a message, and that can be the same one for all in turn. The queue sees
+// exactly the same if that message kills them, so it cannot spare it.
+START_TEST(what_workers_that_restart_after_a_job_or_two_get_removed_is_kept)
+{
+    start(601);
+    habits = (struct habits){.quota = 1 + (uint32_t)(_i / ENDINGS), .ending = _i % ENDINGS};
+    workers_count = 3;
+    run_until_empty_within(2);
+    ck_assert_uint_le(count_lost(), workers_count);
     ck_assert_uint_eq(count_kept(), count_lost());
 }
 END_TEST
@@ -529,7 +540,9 @@ int main(void)
     tcase_add_loop_test(tests, a_sequential_worker_that_restarts_loses_nothing, 0,
                         ENDINGS * sizeof(RESTARTING) / sizeof(RESTARTING[0]));
     tcase_add_loop_test(tests, several_sequential_workers_that_restart_lose_nothing, 0,
-                        ENDINGS * sizeof(RESTARTING) / sizeof(RESTARTING[0]));
+                        ENDINGS * (sizeof(RESTARTING) / sizeof(RESTARTING[0]) - 1));
+    tcase_add_loop_test(tests, what_workers_that_restart_after_a_job_or_two_get_removed_is_kept, 0,
+                        2 * ENDINGS);
     tcase_add_test(tests, a_pika_worker_that_is_interrupted_loses_nothing);
     tcase_add_loop_test(tests, crashes_keep_the_order, 0, 2 * ORDER_CASES);
     tcase_add_test(tests, crashes_keep_the_order_of_priorities);
