@@ -92,6 +92,15 @@ static unsigned conditions_of(const struct op *op)
     return (op->if_empty ? QUEUE_IF_EMPTY : 0u) | (op->if_unused ? QUEUE_IF_UNUSED : 0u);
 }
 
+// The messages that an operator would not find among the ready ones.
+static const char *why_not_empty(const struct queue_info *info)
+{
+    if (info->poison > 0) {
+        return ": it keeps poison messages";
+    }
+    return info->ready == 0 && info->unacked > 0 ? ": it has unacknowledged messages" : "";
+}
+
 // Returns the queue if the deletion goes on, and otherwise answers it.
 static const struct queue *judge_counts(struct op *op, enum rc rc, const struct queue_info *info)
 {
@@ -113,7 +122,7 @@ static const struct queue *judge_counts(struct op *op, enum rc rc, const struct 
                   SPAN_ARGS(op->name), op->vhost);
     } else if (failed == QUEUE_IF_EMPTY) {
         op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "queue '%.*s' in vhost '%s' not empty%s",
-                  SPAN_ARGS(op->name), op->vhost, info->poison > 0 ? ": it keeps poison messages" : "");
+                  SPAN_ARGS(op->name), op->vhost, why_not_empty(info));
     } else if (failed == QUEUE_IF_UNUSED) {
         op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "queue '%.*s' in vhost '%s' in use",
                   SPAN_ARGS(op->name), op->vhost);
@@ -134,6 +143,7 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
     op->is_decided = conditions_of(op) != 0 && !has_driver;
     op->is_held = conditions_of(op) != 0 && has_driver;
     op->result.messages = info->ready;
+    op->result.unready = has_driver ? 0 : info->unacked + info->delayed + info->poison + info->dead_letters;
     if (op->is_held && q->version != op->counted_version) {
         deleted(op, &(struct meta_result){.rc = RC_CONFLICT});
     } else {

@@ -53,6 +53,44 @@ def test_if_empty_keeps_a_queue_with_messages_and_deletes_one_without(cluster, c
     assert connection.channel().queue_delete("full", if_unused=True).method.message_count == 1
 
 
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_if_empty_keeps_a_message_until_it_is_acknowledged(cluster, connection, kind):
+    cluster.declare("n1", "held", {"x-queue-type": kind})
+    publish(connection, "held", [b"m"])
+    with connection.channel() as worker:
+        assert worker.basic_get("held")[2] == b"m"
+        with pytest.raises(Closed, match="406.*not empty: it has unacknowledged messages"):
+            connection.channel().queue_delete("held", if_empty=True)
+        assert "would fail" in cluster.ctl("n3", "delete_queue", "held", "--if-empty", "--dry-run").stderr
+    with connection.channel() as worker:
+        worker.basic_ack(wait_until(lambda: worker.basic_get("held")[0], "the message").delivery_tag)
+        worker.queue_delete("held", if_empty=True)
+    assert not exists(cluster, "held")
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+@pytest.mark.parametrize("auto_ack", [False, True])
+def test_if_empty_sees_what_the_channel_has_just_acknowledged(cluster, connection, kind, auto_ack):
+    for node in "n1", "n2":
+        cluster.declare(node, "drained", {"x-queue-type": kind})
+        publish(connection, "drained", [b"m"] * 20)
+        with connection.channel() as worker:
+            for method, _, _ in worker.consume("drained", auto_ack=auto_ack):
+                if not auto_ack:
+                    worker.basic_ack(method.delivery_tag)
+                if method.delivery_tag == 20:
+                    break
+            worker.queue_delete("drained", if_empty=True)
+        assert not exists(cluster, "drained")
+
+
+def test_delete_queue_counts_the_messages_that_were_not_ready(cluster, connection):
+    cluster.declare("n1", "counted")
+    publish(connection, "counted", [b"m"] * 3)
+    connection.channel().basic_get("counted")
+    assert "2 ready messages, and 1 unacknowledged" in cluster.ctl("n3", "delete_queue", "counted").stdout
+
+
 @pytest.mark.parametrize("kind", ["classic", "quorum", "stream"])
 def test_if_unused_keeps_a_queue_with_a_consumer(cluster, connection, kind):
     cluster.declare("n1", "used", {"x-queue-type": kind})
@@ -127,3 +165,18 @@ def test_an_http_get_leaves_the_order_as_it_was(cluster, connection, mode):
                                             {"count": count, "ackmode": mode, "encoding": "auto"})
         assert [message["payload"].encode() for message in answer.body] == BODIES[:count]
     assert take_all(connection, mode) == BODIES
+
+
+# ---- delayed retry ----
+
+@pytest.mark.parametrize("key, value", [("type", "always"), ("min", "5000"), ("min", 0), ("max", -1)])
+def test_a_delayed_retry_that_would_be_ignored_is_refused(cluster, connection, key, value):
+    arguments = {"x-queue-type": "quorum", "x-delayed-retry-type": "all", "x-delayed-retry-min": 5000,
+                 f"x-delayed-retry-{key}": value}
+    with pytest.raises(Closed, match=f"406.*invalid arg 'x-delayed-retry-{key}'"):
+        connection.channel().queue_declare("retried", durable=True, arguments=arguments)
+    # An export of RabbitMQ may have such a queue, whose application goes on declaring it.
+    entry = {"vhost": "/", "name": "retried", "durable": True, "auto_delete": False, "arguments": arguments}
+    assert Api(cluster).request("POST", "definitions", {"queues": [entry]}).status == 204
+    connection.channel().queue_declare("retried", durable=True, arguments=arguments)
+    connection.channel().queue_delete("retried")

@@ -13,9 +13,13 @@ static void on_deleted(void *ctx, const struct broker_result *result)
         mgmt_broker_done(ctx, result);
         return;
     }
-    char text[100];
-    snprintf(text, sizeof(text), "Queue was successfully deleted with %llu ready messages",
-             (unsigned long long)result->messages);
+    char others[100] = "", text[200];
+    if (result->unready > 0) {
+        snprintf(others, sizeof(others), ", and %llu unacknowledged, delayed, poison or dead-lettered ones",
+                 (unsigned long long)result->unready);
+    }
+    snprintf(text, sizeof(text), "Queue was successfully deleted with %llu ready messages%s",
+             (unsigned long long)result->messages, others);
     mgmt_ok(ctx, text);
 }
 
@@ -46,7 +50,7 @@ static const struct mgmt_op ops[] = {
      .usage = "QUEUE [-e|--if-empty] [-u|--if-unused] [--force]",
      .help = "Deletes a queue or stream with its messages. It does so even if the queue is exclusive or its "
              "node is down, so --force changes nothing. With --if-empty a queue of any type stays if it has "
-             "messages that wait, and with --if-unused if it has consumers.",
+             "messages, even unacknowledged ones, and with --if-unused if it has consumers.",
      .banner = "Deleting queue '{0}' on vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA},

@@ -348,7 +348,9 @@ static void apply_configure(struct queue_fsm *f, uint64_t index, const struct qu
 static void delete_if_allowed(struct queue_fsm *f, const struct queue_command *c)
 {
     const struct queue_extra *extra = queue_fsm_extra(f);
-    const bool is_empty = f->ready_count + extra->delayed.count + extra->schedule.count + queue_keep_poison_load(f).count == 0;
+    const uint64_t unacked = feature_is_enabled(FEATURE_DELETION_CONDITIONS, f->command_level) ? f->unacked_count : 0;
+    const bool is_empty =
+        f->ready_count + unacked + extra->delayed.count + extra->schedule.count + queue_keep_poison_load(f).count == 0;
     const bool is_unused = !f->busy || f->busy->attached_count == 0;
     if ((is_empty || !c->conditions.if_empty) && (is_unused || !c->conditions.if_unused)) {
         queue_fsm_make_extra(f)->is_deleted = true;

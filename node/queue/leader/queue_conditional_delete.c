@@ -97,10 +97,10 @@ enum rc queue_delete_ask(struct queue_replica *r, uint8_t conditions, struct que
     if (is_deciding(r)) {
         return RC_BUSY;
     }
-    // After a deletion they would depend on this node's memory. The asker judges by the same counts, and asks
-    // again while they are leaving.
-    if ((conditions & QUEUE_IF_EMPTY) && has_promised_letters(r)) {
-        info->delayed += info->dead_letters;
+    // After a deletion, unacknowledged messages would depend on their consumers, and dead letters on this
+    // node's memory. The asker judges by the same counts, and asks again while the letters are leaving.
+    if (conditions & QUEUE_IF_EMPTY) {
+        info->delayed += info->unacked + (has_promised_letters(r) ? info->dead_letters : 0);
     }
     if (queue_failed_condition(conditions, info) != 0) {
         return RC_OK;

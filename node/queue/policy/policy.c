@@ -200,7 +200,7 @@ static void resolve_times(const struct policy_sources *s, struct queue_settings 
     out->has_disconnected_timeout =
         integer_of(s, "consumer-disconnected-timeout", &out->disconnected_timeout_ms);
 
-    // These arguments are not checked. Without a known type and a positive minimum there is no delay.
+    // Imported arguments are not checked. Without a known type and a positive minimum there is no delay.
     const int retry = choice_of(s, "delayed-retry-type");
     int64_t min = 0, max = 0;
     if (retry > 0 && integer_of(s, "delayed-retry-min", &min) && min > 0) {

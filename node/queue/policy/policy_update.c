@@ -82,6 +82,22 @@ static bool is_ignored(const struct policy_key *k, const struct table_value *val
     return !table_value_integer(value, &number) || number < k->min || number > k->max;
 }
 
+bool policy_check_ignored_values(struct span arguments, struct buf *why)
+{
+    struct span name;
+    struct table_value value;
+    for (struct table_reader reader = table_reader_of(arguments); table_next(&reader, &name, &value);) {
+        const struct policy_key *k = policy_why_fixed(name) ? NULL : policy_argument_find(name);
+        if (k && is_ignored(k, &value)) {
+            buf_printf(why, "invalid arg '%s': ", k->argument);
+            table_value_print(&value, why);
+            buf_printf(why, " is not a valid %s", k->noun);
+            return false;
+        }
+    }
+    return true;
+}
+
 static uint32_t count_entries(struct span table, struct span name)
 {
     struct table_reader reader = table_reader_of(table);
@@ -110,14 +126,8 @@ bool policy_check_change(struct span change, struct buf *why)
             buf_printf(why, "'%s' is named more than once", k->argument);
             return false;
         }
-        if (is_ignored(k, &value)) {
-            buf_printf(why, "invalid arg '%s': ", k->argument);
-            table_value_print(&value, why);
-            buf_printf(why, " is not a valid %s", k->noun);
-            return false;
-        }
     }
-    return true;
+    return policy_check_ignored_values(change, why);
 }
 
 void policy_apply_change(struct span arguments, struct span change, struct buf *out)

@@ -171,8 +171,8 @@ static bool keeps_messages(const struct run *r)
 // The messages beside the ready ones for which a queue is not empty.
 static json_int_t unready_count(const struct run *r)
 {
-    return kept_count(r, "messages_delayed", false) + kept_count(r, "messages_dlx", false) +
-           kept_count(r, "messages_kept_poison", false);
+    return kept_count(r, "messages_unacknowledged", false) + kept_count(r, "messages_delayed", false) +
+           kept_count(r, "messages_dlx", false) + kept_count(r, "messages_kept_poison", false);
 }
 
 static void count_queue(struct run *r)

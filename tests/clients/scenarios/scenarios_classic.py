@@ -138,10 +138,6 @@ def classic_conditional_delete(b):
     mistake(b, "both", ("queue.delete", dict(queue="q~", if_unused=True, if_empty=True)))
     c.call(1, "basic.cancel", consumer_tag="c")
     mistake(b, "unused", ("queue.delete", dict(queue="q~", if_unused=True)))
-    call(c, declare("u~", durable=True))
-    c.fill("u~", b"1")
-    c.call(1, "basic.get", queue="u~")
-    mistake(b, "one unacknowledged message", ("queue.delete", dict(queue="u~", if_empty=True)))
 
 
 @scenario

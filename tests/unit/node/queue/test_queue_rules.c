@@ -2,6 +2,7 @@
 // links: node/base node/queue/fifo proto gen
 // Rules of the state machine that the model in test_queue_rules_model.c does not reach: consumers, large
 // numbers of messages, and damaged input.
+#include "node/base/feature.h"
 #include "node/queue/fifo/standby/queue_fsm_passive.h"
 #include "tests/unit/node/queue_kit.h"
 #include "tests/unit/suite.h"
@@ -134,8 +135,10 @@ END_TEST
 // Bit 0 stands for a message or if-empty, and bit 1 for a consumer or if-unused.
 START_TEST(a_queue_is_deleted_only_if_it_meets_the_conditions_and_then_stays_so)
 {
-    const int has = _i % 4, conditions = 1 + _i / 4;
+    const int has = _i % 4, conditions = 1 + _i / 4 % 3;
+    const bool counts_unacknowledged = _i >= 12;
     start((struct queue_settings){.is_classic = true});
+    k.level = feature_level(FEATURE_DELETION_CONDITIONS) - !counts_unacknowledged;
     if (has & 2) {
         kit_consume(&k, first, 1, 1, 0);
         publish(-1);  // It uses up the consumer's prefetch.
@@ -149,7 +152,8 @@ START_TEST(a_queue_is_deleted_only_if_it_meets_the_conditions_and_then_stays_so)
     kit_apply(&k);
     go_on_from_a_snapshot();
     queue_fsm_restart(&k.fsm);
-    ck_assert_int_eq(queue_fsm_extra(&k.fsm)->is_deleted, (has & conditions) == 0);
+    const int broken = has | (counts_unacknowledged && (has & 2));
+    ck_assert_int_eq(queue_fsm_extra(&k.fsm)->is_deleted, (broken & conditions) == 0);
 }
 END_TEST
 
@@ -257,7 +261,7 @@ int main(void)
     tcase_add_test(t, dead_letters_beyond_the_window_keep_their_order_and_stay_live);
     tcase_add_test(t, a_restart_keeps_only_the_persistent_dead_letters);
     tcase_add_test(t, an_auto_delete_queue_is_abandoned_with_its_last_consumer_and_takes_no_other);
-    tcase_add_loop_test(t, a_queue_is_deleted_only_if_it_meets_the_conditions_and_then_stays_so, 0, 12);
+    tcase_add_loop_test(t, a_queue_is_deleted_only_if_it_meets_the_conditions_and_then_stays_so, 0, 24);
     tcase_add_test(t, a_handover_that_is_given_up_does_not_revive_a_deleted_queue);
     tcase_add_test(t, a_restart_does_not_abandon_an_auto_delete_queue);
     tcase_add_test(t, an_empty_priority_queue_holds_no_buckets);
