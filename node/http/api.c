@@ -10,10 +10,10 @@
 #include <strings.h>
 
 static const struct http_route *const tables[] = {
-    http_node_routes,   http_access_routes,     http_topology_routes,   http_client_routes,
-    http_health_routes, http_definition_routes, http_message_routes,    http_login_routes,
-    http_event_routes,  http_sign_in_routes,    http_federation_routes, http_shovel_routes,
-    http_standby_routes};
+    http_node_routes,    http_access_routes,     http_topology_routes,   http_client_routes,
+    http_health_routes,  http_definition_routes, http_message_routes,    http_login_routes,
+    http_event_routes,   http_sign_in_routes,    http_federation_routes, http_shovel_routes,
+    http_standby_routes, http_command_routes};
 
 // ---- Origins ----
 
@@ -198,6 +198,8 @@ static void begin(struct http_request *r)
         answer_without_route(r, &allowed);
     } else if (has_stray_nul(r)) {
         http_fail(r, 400, "only the name of a queue or an exchange may contain a NUL");
+    } else if (r->route->begin) {
+        r->route->begin(r);
     } else if (strcmp(r->method, "GET") != 0 && is_foreign(r) && !is_preflighted_for_all(r)) {
         http_fail(r, 403, "a page from another origin may change nothing; see management.cors.allow_origins");
     } else if (r->route->is_public) {

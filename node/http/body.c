@@ -40,12 +40,17 @@ static void on_permission_checked(struct http_request *r, json_t *answer)
     }
 }
 
-void body_admit(struct http_request *r)
+uint64_t body_limit(const struct http_request *r, bool is_definitions)
 {
     const uint64_t configured = r->server->config->node->http_body_max_bytes;
-    const bool is_raised = r->route->reads_definitions && configured >= BODY_DEFAULT_MAX_BYTES &&
-                           configured < DEFINITIONS_MAX_BYTES;
-    r->body_max_bytes = is_raised ? DEFINITIONS_MAX_BYTES : configured;
+    const bool is_raised =
+        is_definitions && configured >= BODY_DEFAULT_MAX_BYTES && configured < DEFINITIONS_MAX_BYTES;
+    return is_raised ? DEFINITIONS_MAX_BYTES : configured;
+}
+
+void body_admit_up_to(struct http_request *r, uint64_t max_bytes)
+{
+    r->body_max_bytes = max_bytes;
     if (r->announced_bytes != HTTP_CHUNKED && r->announced_bytes > r->body_max_bytes) {
         http_fail_too_large(r);
     } else if (r->announced_bytes <= HTTP_SMALL_BODY_BYTES) {
@@ -58,6 +63,11 @@ void body_admit(struct http_request *r)
     } else {
         reserve_body(r);
     }
+}
+
+void body_admit(struct http_request *r)
+{
+    body_admit_up_to(r, body_limit(r, r->route->reads_definitions));
 }
 
 // ---- After it has arrived ----
@@ -133,7 +143,7 @@ static void parse(struct http_request *r)
 
 void body_parse(struct http_request *r)
 {
-    if (r->route->reads_login) {
+    if (r->route->reads_login || r->route->begin) {
         route_run(r);
         return;
     }

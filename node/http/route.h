@@ -30,6 +30,8 @@ struct http_route {
     // For route_list, if the API's objects differ from the rows: words "field=column", or "column" for a
     // field of that name. A field may be "object.member". Other columns are left out.
     const char *fields;
+    // If set, it logs the user in and admits the body itself, and `run` gets that body unparsed.
+    http_step_fn *begin;
     enum route_paging paging;
     unsigned status;         // Of a success, for route_change; 0 means 204.
     bool reads_definitions;  // Its body is a definitions file, which has higher limits.
@@ -41,7 +43,7 @@ struct http_route {
 extern const struct http_route http_node_routes[], http_access_routes[], http_topology_routes[],
     http_client_routes[], http_health_routes[], http_definition_routes[], http_message_routes[],
     http_login_routes[];
-extern const struct http_route http_event_routes[];
+extern const struct http_route http_event_routes[], http_command_routes[];
 extern const struct http_route http_sign_in_routes[];
 extern const struct http_route http_federation_routes[], http_shovel_routes[], http_standby_routes[];
 // The tables of the client protocols, up to a NULL. They are searched after those above.
@@ -69,6 +71,9 @@ http_answer_fn route_object_answered;  // That of route_object.
 
 // body.c. The user is logged in: accepts the request once its body may be read, or refuses it.
 void body_admit(struct http_request *r);
+// The same with another limit than the route's.
+void body_admit_up_to(struct http_request *r, uint64_t max_bytes);
+uint64_t body_limit(const struct http_request *r, bool is_definitions);  // As it is configured.
 // The body has arrived: parses it into r->json and calls route_run, or refuses the request.
 void body_parse(struct http_request *r);
 // api.c: runs the route's handler when there is memory for its answer.

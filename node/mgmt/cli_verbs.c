@@ -12,12 +12,12 @@ static const struct mgmt_op node_ops[] = {
          "Shows the cluster's trouble, nodes, rates and queues on one live screen. It only reads, and q "
          "ends it. With --once, or without a terminal, it prints one plain screen. It lists the queues of "
          "all vhosts unless -p names one, and with --filter those whose names contain the text.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS,
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL,
      .timeout_s = 30},
     {.name = "observer",
      .usage = TOP_USAGE,
      .help = "Is another name for top.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS,
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL,
      .timeout_s = 30},
     {.name = "shutdown",
      .usage = "[--wait] [--no-wait]",
@@ -79,7 +79,7 @@ static const struct mgmt_op message_ops[] = {
          "of standard input is one message. With --exchange, QUEUE is the routing key. --count repeats "
          "each message, and --declare creates the queue if it is missing. It fails if a message reaches "
          "no queue, and then says how many were confirmed.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS,
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL,
      .timeout_s = 30},
     {.name = "tail",
      .usage = "[QUEUE] [-e|--exchange EXCHANGE] [--pattern PATTERN] [--no-follow] [-c|--count COUNT] "
@@ -90,7 +90,7 @@ static const struct mgmt_op message_ops[] = {
          "with 10 unless --limit says otherwise. With --exchange it follows what is published there, and "
          "--pattern is a topic pattern for the routing key. It warns when it has missed messages, and "
          "ends with Ctrl-C, --count or --duration. --formatter json prints one object on each line.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS},
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_cli_message_ops, "Queues", message_ops);
 
@@ -140,25 +140,25 @@ static const struct mgmt_op own_ops[] = {
     {.name = "help",
      .usage = "[COMMAND] [--markdown] [--list-commands]",
      .help = "Lists all commands, or explains one. With --markdown it prints this reference.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS},
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL},
     {.name = "version",
      .help = "Prints the version of RabbitMQ that this program is compatible with. The option --version also "
              "prints Warren's own.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS},
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL},
     {.name = "hash_password",
      .usage = "PASSWORD [--hashing-algorithm sha256|sha512|md5|pbkdf2_sha256]",
      .help =
          "Prints the salted hash of a password, for a definitions file or add_user --pre-hashed-password.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS},
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL},
     {.name = "completion",
      .usage = "bash|zsh|fish",
      .help = "Prints the script that sets up completion in a shell.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS},
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL},
     {.name = "autocomplete",
      .usage = "[WORD...] [--shell bash|zsh|fish]",
      .help = "Prints the completions of the last word, for that script. It waits one second for the names "
              "that the node knows. Without --shell it leaves out those that a shell would need quoted.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS,
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL,
      .timeout_s = 1},
 };
 MGMT_SUBJECT(mgmt_cli_own_ops, "This program", own_ops);

@@ -32,6 +32,11 @@ void request_when_current(struct mgmt_request *r, uint64_t timeout_ms, void (*st
 // True: it has taken the answer, and calls mgmt_answer again when every node shows the change.
 MUST_USE bool request_holds_answer(struct mgmt_request *r, json_t *answer);
 
+// paused_changes.c. Puts a token in place of the answer's "resume", if the request came over --url.
+void paused_change_keep(struct mgmt_request *r, json_t *answer);
+// Puts back what such a request's token stands for. Returns false if it has refused and answered the request.
+MUST_USE bool paused_change_resume(struct mgmt_request *r);
+
 // cluster_log.c
 void cluster_log_turn(struct mgmt *c, uint64_t now_ns);
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The life of a request: parse, forward or check permissions, pass the gate, run, and meet the deadline.
 #include "node/alarm/monitor.h"
+#include "node/base/level.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/turn.h"
@@ -124,6 +125,14 @@ static void forward(struct mgmt_request *r)
         }
         r->op = NULL;
     }
+    // An older release would know neither what is closed over --url, nor the rules that go with it.
+    if (request_is_over_url(r) && node_view(c, search.node_id).level < CLUSTER_LEVEL_OWN) {
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
+                  "node %s is down or runs an older version of Warren, so a command over --url cannot be "
+                  "passed on to it",
+                  node_name_of(c, search.node_id));
+        return;
+    }
     const uint64_t ms = timeout_ms_of(r, op) + 2 * GRACE_MS;
     json_t *copy = json_copy(r->request), *document = json_object_get(copy, "document");
     if (json_is_object(document)) {  // Between nodes it travels as the body.
@@ -186,6 +195,9 @@ static void start(struct mgmt_request *r)
 static void run_here(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
+    if (!paused_change_resume(r)) {
+        return;
+    }
     struct buf text = {0};
     if (!is_permission_check(r) && !mgmt_parse_usage(r->op, r->request, &text)) {
         fail_usage(r, &text);
@@ -357,6 +369,7 @@ void mgmt_destroy(struct mgmt *c)
 {
     node_totals_stop(c);
     json_decref(c->findings.counts);
+    json_decref(c->paused_changes);
     backup_cuts_deinit(c);
     remote_deinit(c);
     timer_heap_deinit(&c->timers);

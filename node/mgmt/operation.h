@@ -30,6 +30,7 @@ struct mgmt {
     struct list exports;    // backup/backup.c: the queues that backups are reading here.
     uint64_t exports_count;
     struct list cuts;  // backup/backup_cut.c: the backups for which this node keeps messages.
+    json_t *paused_changes;  // paused_changes.c. NULL until there is one.
     bool is_rebalancing;
     struct standby_node *standby;  // standby/node.h. NULL until a standby needs it.
     struct {  // health/doctor_metrics.c: the last examination that a scrape has started.
@@ -92,6 +93,7 @@ struct span request_body(struct mgmt_request *r);
 json_t *request_document(struct mgmt_request *r, struct buf *why);
 // The same, but it stays in the request, for an operation that may be run again.
 json_t *request_document_kept(struct mgmt_request *r, struct buf *why);
+bool request_is_over_url(struct mgmt_request *r);  // It comes from warrenctl --url (over_url.h).
 // The name of the user on whose behalf the request runs. Empty for an operator.
 struct span request_user(struct mgmt_request *r);
 // Two back ends may each have a user of one name. This limits a question to other nodes to the clients of the

@@ -3,8 +3,10 @@
 #include "node/base/reply_code.h"
 #include "node/base/units.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/fields.h"
 #include "node/mgmt/free_memory.h"
 #include "node/mgmt/internal.h"
+#include "node/mgmt/over_url.h"
 #include "node/mgmt/queues/copy_watch.h"
 #include "node/mgmt/walk.h"
 #include "node/protocol/registry.h"
@@ -82,6 +84,11 @@ void mgmt_parse_body(struct mgmt *c, json_t *request)
                                                       op->flags & MGMT_READS_DEFINITIONS));
         json_object_del(request, "body");
     }
+}
+
+bool request_is_over_url(struct mgmt_request *r)
+{
+    return strcmp(text_at(json_object_get(r->request, "caller"), "via"), OVER_URL_VIA) == 0;
 }
 
 struct span request_user(struct mgmt_request *r)
@@ -193,6 +200,7 @@ void request_reply(struct mgmt_request *r, json_t *answer)
         mgmt_release(r->mgmt, answer);
         return;
     }
+    paused_change_keep(r, answer);
     if (r->banner) {
         json_object_set_new(answer, "banner",
                             json_deep_copy(r->banner));  // The answer goes to another thread.

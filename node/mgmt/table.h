@@ -54,6 +54,10 @@ enum mgmt_flag {
     MGMT_WHILE_PASSIVE = 1 << 27,
     // It goes with MGMT_IN_CLI if the command neither stops, deletes nor replaces anything in the cluster.
     MGMT_HARMLESS = 1 << 9,
+    // A user may run it with warrenctl --url (over_url.h). It must then check the caller's permissions as the
+    // HTTP API does, and take every option from its usage. Nothing about a host, its files or the cluster
+    // secret has this flag.
+    MGMT_OVER_URL = 1 << 12,
 };
 
 struct mgmt_op {

@@ -85,8 +85,9 @@ def test_the_routes_were_found():
 
 
 @pytest.mark.keeps_vhost("each test makes vhosts of its own")
-@pytest.mark.parametrize("method, route", ROUTES)
+@pytest.mark.parametrize("method, route", [row for row in ROUTES if row[1] != "commands/:command"])
 def test_only_the_right_users_get_through(users, method, route):
+    """test_url_access.py has the route of warrenctl, whose rules depend on the command."""
     allowed = next(who for pattern, who in RULES if re.match(pattern, f"{method} {route}"))
     if ":vhost" not in route and "policymaker" in allowed:
         allowed = allowed | {"stranger"}

@@ -2,6 +2,7 @@
 // Management requests: warrenctl's command line, and the JSON that a node takes from its socket or a peer.
 // links: all
 #include "node/mgmt/listing.h"
+#include "node/mgmt/over_url.h"
 #include "node/mgmt/parse.h"
 #include "node/tools/ctl/arguments.h"
 #include "node/tools/ctl/completion_shell.h"
@@ -27,6 +28,17 @@ static void check_request(json_t *request)
         json_decref(columns);
     }
     buf_deinit(&text);
+}
+
+static void check_body_over_url(struct span body)
+{
+    json_t *request = over_url_decode(body), *refusal = request ? over_url_refuse(request) : NULL;
+    if (request && !refusal) {
+        assert(!json_object_get(request, "caller"));
+        assert(mgmt_op_find(json_string_value(json_object_get(request, "verb")))->flags & MGMT_OVER_URL);
+    }
+    json_decref(refusal);
+    json_decref(request);
 }
 
 // Completion itself may ask a node, so only its reading of a line and its quoting run here.
@@ -81,6 +93,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         json_t *request = json_loadb((const char *)data, size, JSON_ALLOW_NUL, NULL);
         check_request(request);
         json_decref(request);
+        check_body_over_url(span_of(data, size));
     } else {
         check_command_line(data, size);
     }

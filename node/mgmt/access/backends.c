@@ -139,13 +139,14 @@ static const struct mgmt_op ops[] = {
      .usage = "[COLUMN...]",
      .help = "Lists the authentication back ends of every node, with their state and last error.",
      .banner = "Listing authentication back ends ...",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
     {.name = "clear_auth_backend_cache",
      .run = clear_everywhere,
      .help = "Makes every node forget what its back ends have answered, including the permissions that open "
              "connections have kept.",
      .banner = "Clearing the authentication cache on all nodes ...",
-     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
     {.name = "local_clear_auth_cache", .run = clear_here, .flags = MGMT_INTERNAL | MGMT_BEFORE_READY},
 };
 MGMT_SUBJECT(mgmt_auth_backend_ops, "Users and permissions", ops);

@@ -150,7 +150,8 @@ static const struct mgmt_op ops[] = {
          "Counts the node's logins and refusals by protocol. --by-source splits them by address and user, "
          "for the time in which that was tracked.",
      .banner = "Listing authentication attempts for node \"{node}\" ...",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
     {.name = "reset_node_auth_attempt_metrics",
      .run = reset_attempts,
      .help = "Sets the node's counts of logins and refusals to zero.",

@@ -177,13 +177,13 @@ static const struct mgmt_op ops[] = {
              "max-messages, overflow (block or reject-publish), publish-rate-per-node or "
              "publish-bytes-rate-per-node. A user has only the rates.",
      .banner = "Setting the quota to \"{0}\" ...",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "clear_quota",
      .run = clear_quota,
      .usage = "[--user USER]",
      .help = "Removes the quota of the vhost that -p names, or of a user.",
      .banner = "Clearing the quota ...",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "list_quotas",
      .run = list_quotas,
      .listing = &limits,
@@ -192,7 +192,8 @@ static const struct mgmt_op ops[] = {
          "Lists the limits of all quotas with their use and state. With -p or --user it lists those of one "
          "vhost or user.",
      .banner = "Listing quotas ...",
-     .access = MGMT_MANAGEMENT},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
     {.name = "describe_quotas",  // One row for each quota, as the HTTP API has them.
      .listing = &quotas,
      .usage = "[COLUMN...] [--user USER]",

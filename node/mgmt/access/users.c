@@ -8,6 +8,11 @@
 static void put_field(struct mgmt_request *r, enum broker_put how, const char *key, json_t *value,
                       int invalid_exit)
 {
+    if (how == PUT_EXISTING && strcmp(key, "limits") != 0 &&
+        !request_may_change_user(r, span_str(request_arg(r, 0)))) {
+        json_decref(value);
+        return;
+    }
     request_put_entry(r, entry_put_user, json_pack("{s:s, s:o}", "name", request_arg(r, 0), key, value), how,
                       invalid_exit, request_user_done);
 }
@@ -154,57 +159,60 @@ static const struct mgmt_op ops[] = {
      .usage = "USER PASSWORD [--pre-hashed-password]",
      .help = "Creates a user, who has no permissions yet. With --pre-hashed-password, PASSWORD is a hash as "
              "hash_password prints it.",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "change_password",
      .run = change_password,
      .usage = "USER PASSWORD",
      .help = "Sets a user's password.",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "clear_password",
      .run = clear_password,
      .usage = "USER",
      .help = "Removes a user's password. The user can then log in only with a client certificate.",
      .banner = "Clearing password for user \"{0}\" ...",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "authenticate_user",
      .run = authenticate_user,
      .usage = "USER PASSWORD",
-     .help = "Checks a user's password with the back ends in auth_backends."},
+     .help = "Checks a user's password with the back ends in auth_backends.",
+     .flags = MGMT_OVER_URL},
     {.name = "hash_new_password", .run = hash_new_password, .usage = "PASSWORD", .access = MGMT_MANAGEMENT, .flags = MGMT_INTERNAL},
     {.name = "delete_user",
      .run = delete_user,
      .usage = "USER",
      .help = "Deletes a user with its permissions, and closes its connections.",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "set_user_tags",
      .run = set_user_tags,
      .usage = "USER [TAG...]",
      .help = "Replaces a user's tags. The tags administrator, monitoring, policymaker, management and "
              "impersonator grant rights; others are only labels.",
      .banner = "Setting tags for user \"{0}\" ...",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "list_users",
      .listing = &users,
      .help = "Lists the users and their tags.",
-     .banner = "Listing users ..."},
+     .banner = "Listing users ...",
+     .flags = MGMT_OVER_URL},
     {.name = "set_user_limits",
      .run = set_user_limits,
      .usage = "USER JSON",
      .help = "Limits a user's connections or channels in the whole cluster. JSON is an object with "
              "max-connections or max-channels; a negative number means no limit.",
      .banner = "Setting user limits to \"{1}\" for user \"{0}\" ...",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "clear_user_limits",
      .run = clear_user_limits,
      .usage = "USER LIMIT",
      .help = "Removes a limit of a user. LIMIT is max-connections, max-channels or all.",
      .banner = "Clearing \"{1}\" limit for user \"{0}\" ...",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "list_user_limits",
      .run = list_user_limits,
      .listing = &limits,
      .usage = "[--user USER] [--global]",
      .help = "Shows the limits of one user, by default guest, or with --global those of all users.",
-     .banner = "Listing user limits ..."},
+     .banner = "Listing user limits ...",
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_user_ops, "Users and permissions", ops);

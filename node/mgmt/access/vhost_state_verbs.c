@@ -173,7 +173,7 @@ static const struct mgmt_op ops[] = {
          "Closes a vhost to clients, and stops its shovels and federation links, because another site serves "
          "it. Its messages stay. reopen_vhost --force opens it again.",
      .banner = "Closing vhost \"{0}\" ...",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "reopen_vhost",
      .run = reopen_vhost,
      .usage = "VHOST [--force]",
@@ -182,7 +182,7 @@ static const struct mgmt_op ops[] = {
              "--force, because "
              "both brokers may then serve the vhost, and no message is brought back.",
      .banner = "Opening vhost \"{0}\" ...",
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "get_vhost_state",
      .run = get_vhost_state,
      .usage = "VHOST",

@@ -11,6 +11,7 @@
 #include "node/mgmt/free_memory.h"
 #include "node/mgmt/messages/message_filter.h"
 #include "node/mgmt/queues/ask_leader.h"
+#include "node/mgmt/queues/queue_request.h"
 #include <stdlib.h>
 
 const struct broker_queue *request_backup_queue(struct mgmt_request *r)
@@ -223,7 +224,9 @@ static void local_backup_next(struct mgmt_request *r)
     list_each(item, &r->mgmt->exports)
     {
         struct export *e = list_entry(item, struct export, link);
-        if (e->token == token && !e->request) {
+        // The permission was checked for the queue that "group" names. A node of 0.8.0 does not send that.
+        const bool is_of_queue = (uint64_t)number_or(r->request, "group", (int64_t)e->group) == e->group;
+        if (e->token == token && is_of_queue && !e->request) {
             e->request = r;
             if (!e->is_filling) {
                 mgmt_timer_cancel(&e->idle);
@@ -250,7 +253,7 @@ static void backup_read(struct mgmt_request *r)
 {
     backup_cut_renew(r);
     const struct broker_queue *q = request_backup_queue(r);
-    if (!q) {
+    if (!q || !request_require(r, ACCESS_READ, "queue", q->name) || request_refuses_exclusive(r, q)) {
         return;
     }
     const char *cursor = request_arg(r, 0), *colon = cursor ? strchr(cursor, ':') : NULL;
@@ -258,8 +261,9 @@ static void backup_read(struct mgmt_request *r)
         backup_export(r, q);
     } else if (colon) {
         mgmt_ask(r->mgmt, (uint32_t)strtoul(cursor, NULL, 10),
-                 json_pack("{s:s, s:[s]}", "verb", "local_backup_next", "args", colon + 1), LEADER_ANSWER_MS,
-                 pass_answer, r);
+                 json_pack("{s:s, s:[s], s:I}", "verb", "local_backup_next", "args", colon + 1, "group",
+                           (json_int_t)q->target->group),
+                 LEADER_ANSWER_MS, pass_answer, r);
     } else {
         json_t *request = json_pack("{s:s, s:i, s:I, s:[o]}", "verb", "local_backup_open", "format",
                                     BACKUP_VERSION, "cut", (json_int_t)request_backup_cut(r), "args",
@@ -305,7 +309,7 @@ static const struct mgmt_op ops[] = {
              "backup, unless "
              "--skip-unavailable leaves its messages out. The file holds password hashes. The file \"-\" is "
              "standard output.",
-     .flags = MGMT_IN_CLI | MGMT_HARMLESS,
+     .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL,
      .timeout_s = 120},
     {.name = "restore",
      .usage = "FILE [QUEUE...] [--check] [--overwrite] [--keep-existing] [--append] [--links] [--no-links]",
@@ -317,11 +321,16 @@ static const struct mgmt_op ops[] = {
          "with shovels or federation upstreams that connect to other brokers needs --links, which restores "
          "and starts them, or --no-links, which leaves them out. With --check it only verifies the file, and "
          "--dry-run lists what it would do and refuse. The file \"-\" is standard input.",
-     .flags = MGMT_IN_CLI,
+     .flags = MGMT_IN_CLI | MGMT_OVER_URL,
      .timeout_s = 600},
-    {.name = "backup_definitions", .run = backup_definitions, .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY},
+    {.name = "backup_definitions",
+     .run = backup_definitions,
+     .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY | MGMT_OVER_URL},
     {.name = "backup_mqtt_probe", .run = backup_mqtt_probe, .flags = MGMT_INTERNAL},
-    {.name = "backup_read", .run = backup_read, .usage = "[CURSOR]", .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
+    {.name = "backup_read",
+     .run = backup_read,
+     .usage = "[CURSOR]",
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "local_backup_open", .run = local_backup_open, .usage = "GROUP", .flags = MGMT_INTERNAL},
     {.name = "local_backup_next", .run = local_backup_next, .usage = "TOKEN", .flags = MGMT_INTERNAL},
 };

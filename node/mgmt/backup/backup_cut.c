@@ -247,8 +247,8 @@ json_t *backup_cut_lost_answer(void)
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "backup_cut", .run = backup_cut, .audit_name = "backup", .flags = MGMT_INTERNAL},
-    {.name = "backup_release", .run = backup_release, .flags = MGMT_INTERNAL},
+    {.name = "backup_cut", .run = backup_cut, .audit_name = "backup", .flags = MGMT_INTERNAL | MGMT_OVER_URL},
+    {.name = "backup_release", .run = backup_release, .flags = MGMT_INTERNAL | MGMT_OVER_URL},
     {.name = "local_backup_cut", .run = local_backup_cut, .usage = "STEP", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_backup_cut_ops, NULL, ops);

@@ -4,11 +4,12 @@
 #include "node/base/minmax.h"
 #include "node/mgmt/backup/backup.h"
 #include "node/mgmt/queues/pause_queue.h"
+#include "node/mgmt/queues/queue_request.h"
 
 static void restore_pause(struct mgmt_request *r)
 {
     const struct broker_queue *q = request_backup_queue(r);
-    if (!q) {
+    if (!q || !request_require(r, ACCESS_CONFIGURE, "queue", q->name) || request_refuses_exclusive(r, q)) {
         return;
     }
     const uint64_t now_ms = (uint64_t)host_time_ms(r->mgmt->config.host);
@@ -28,6 +29,6 @@ static const struct mgmt_op ops[] = {
     {.name = "restore_pause",
      .run = restore_pause,
      .usage = "UNTIL",
-     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_backup_pause_ops, NULL, ops);

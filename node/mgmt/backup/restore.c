@@ -5,6 +5,7 @@
 #include "node/mgmt/backup/backup.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/messages/appender.h"
+#include "node/mgmt/queues/queue_request.h"
 #include "node/queue/queue_export.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -102,7 +103,10 @@ static void restore_delete(struct mgmt_request *r)
     } else if (strcmp(request_arg(r, 0), "exchange") == 0) {
         broker_exchange_delete(b, request_vhost(r), request_caller(r), what.name, false, mgmt_broker_done, r);
     } else {
-        broker_queue_delete(b, request_vhost(r), request_caller(r), &what, mgmt_broker_done, r);
+        const struct broker_queue *q = broker_queue_find(request_vhost(r), what.name);
+        if (!q || !request_refuses_exclusive(r, q)) {
+            broker_queue_delete(b, request_vhost(r), request_caller(r), &what, mgmt_broker_done, r);
+        }
     }
     buf_deinit(&why);
 }
@@ -241,10 +245,23 @@ static bool is_valid(const struct broker_queue *q, struct span batch, enum backu
                                        : backup_batch_check(batch, content, counts);
 }
 
+// As for a move or a replay.
+static bool may_write(struct mgmt_request *r)
+{
+    return request_require(r, ACCESS_WRITE, "exchange", span_str("amq.default"));
+}
+
+static void restore_may_write(struct mgmt_request *r)
+{
+    if (may_write(r)) {
+        mgmt_ok(r, NULL);
+    }
+}
+
 static void restore_write(struct mgmt_request *r)
 {
     const struct broker_queue *q = request_backup_queue(r);
-    if (!q) {
+    if (!q || !may_write(r)) {
         return;
     }
     const enum backup_content content = queue_type_traits(q->type)->has_driver ? BACKUP_OF_CHUNKS
@@ -274,15 +291,18 @@ static void restore_write(struct mgmt_request *r)
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "restore_probe", .run = restore_probe, .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
+    {.name = "restore_probe", .run = restore_probe, .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "restore_delete",
      .run = restore_delete,
      .usage = "KIND",
      .audit_name = "restore_delete",
-     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL},
+    {.name = "restore_may_write",
+     .run = restore_may_write,
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "restore_write",
      .run = restore_write,
      .usage = "[--part PART]",
-     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_restore_ops, NULL, ops);

@@ -51,7 +51,10 @@ static void restore_delay_expiry(struct mgmt_request *r)
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "restore_delay_expiry", .run = restore_delay_expiry, .usage = "MS", .flags = MGMT_INTERNAL},
+    {.name = "restore_delay_expiry",
+     .run = restore_delay_expiry,
+     .usage = "MS",
+     .flags = MGMT_INTERNAL | MGMT_OVER_URL},
     {.name = "local_delay_expiry", .run = local_delay_expiry, .usage = "MS", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_restore_expiry_ops, NULL, ops);

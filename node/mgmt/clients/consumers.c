@@ -300,7 +300,7 @@ static const struct mgmt_op ops[] = {
      .help = "Lists the consumers of all protocols in a vhost, or with --global in all vhosts.",
      .banner = "Listing consumers for vhost {vhost} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "local_active_consumers", .run = local_active_consumers, .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_consumer_ops, "Connections", ops);

@@ -164,6 +164,7 @@ static const struct mgmt_op ops[] = {
      .help =
          "Shows how many queues and streams each node leads, and which would stop without that node or zone. "
          "From five nodes on, it also names the replicated ones that the loss of two nodes can stop.",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_cluster_map_ops, "Nodes", ops);

@@ -141,11 +141,13 @@ static const struct mgmt_op ops[] = {
          "Lists the deprecated features, and whether this node's configuration permits them. --used keeps "
          "those that some queue uses.",
      .banner = "Listing deprecated features ...",
-     .access = MGMT_MANAGEMENT},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
     {.name = "check_if_any_deprecated_features_are_used",
      .run = check_features,
      .help = "Fails if a queue uses a deprecated feature, and names the features.",
      .banner = "Checking if any deprecated features are used ...",
-     .access = MGMT_MANAGEMENT},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_deprecated_ops, "Nodes", ops);

@@ -178,7 +178,7 @@ static const struct mgmt_op ops[] = {
          "Fails if a certificate in use expires within N days, weeks, months or years. The default is four "
          "weeks.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_BEFORE_READY},
+     .flags = MGMT_BEFORE_READY | MGMT_OVER_URL},
     {.name = "reload_certificates",
      .run = reload_certificates,
      .help = "Reads the TLS certificates and keys again. Open connections are not affected.",

@@ -242,7 +242,8 @@ static const struct mgmt_op ops[] = {
      .usage = "[COLUMN...]",
      .help = "Lists the feature flags and whether the cluster has enabled them.",
      .banner = "Listing feature flags ...",
-     .access = MGMT_MANAGEMENT},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
     {.name = "enable_feature_flag",
      .run = enable_feature_flag,
      .usage = "FLAG|all [--opt-in] [--experimental]",
@@ -251,7 +252,7 @@ static const struct mgmt_op ops[] = {
          "global parameter warren_hold_level is set. Then only naming a flag raises the cluster's level, "
          "and that cannot be undone.",
      .banner = "Enabling feature flag \"{0}\" ...",
-     .flags = MGMT_CHANGES,
+     .flags = MGMT_CHANGES | MGMT_OVER_URL,
      .timeout_s = 60},
 };
 MGMT_SUBJECT(mgmt_feature_ops, "Nodes", ops);

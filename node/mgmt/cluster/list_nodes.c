@@ -142,6 +142,7 @@ static const struct mgmt_op ops[] = {
      .usage = "[COLUMN...]",
      .help = "Lists the cluster's nodes with their memory, disk space and versions.",
      .banner = "Listing nodes ...",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_node_list_ops, "Nodes", ops);

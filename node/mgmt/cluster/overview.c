@@ -329,11 +329,13 @@ static const struct mgmt_op ops[] = {
     {.name = "overview",
      .run = overview,
      .help = "Shows the cluster's totals of queues, messages and connections, and its message rates.",
-     .access = MGMT_MANAGEMENT},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
     {.name = "cluster_name",
      .run = cluster_name,
      .help = "Shows the cluster's name.",
-     .access = MGMT_MANAGEMENT},
-    {.name = "whoami", .run = whoami, .access = MGMT_MANAGEMENT, .flags = MGMT_INTERNAL},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
+    {.name = "whoami", .run = whoami, .access = MGMT_MANAGEMENT, .flags = MGMT_INTERNAL | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_overview_ops, "Nodes", ops);

@@ -165,7 +165,8 @@ static void add_node(void *ctx, const struct broker_node *n)
 static void count_queues(void *ctx, struct broker_vhost *v, struct span name)
 {
     (void)name;
-    ((struct summary *)ctx)->queues += broker_vhost_queue_count(v);
+    struct summary *s = ctx;
+    s->queues += request_may_see(s->request, v) ? broker_vhost_queue_count(v) : 0;
 }
 
 static void finish(void *ctx)
@@ -200,6 +201,9 @@ static void keep(struct summary *s, json_t *by_name, uint32_t node_id, json_t *a
 static void on_report(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct summary *s = ctx;
+    if (request_is_over_url(s->request)) {
+        json_object_del(json_object_get(answer, "object"), "control_socket");
+    }
     keep(s, s->reports, node_id, answer);
 }
 
@@ -209,8 +213,23 @@ static void on_totals(void *ctx, uint32_t node_id, json_t *answer)
     keep(s, s->totals, node_id, answer);
 }
 
+// Without the monitoring tag, a user learns no more of the nodes than overview and check_alarms tell.
+static void answer_without_nodes(struct mgmt_request *r)
+{
+    struct mgmt *c = r->mgmt;
+    struct summary s = {.request = r};
+    broker_vhost_each(c->broker, count_queues, &s);
+    mgmt_object(r, json_pack("{s:o, s:o, s:o, s:o, s:b}", "node", json_text(c->config.node_name),
+                             "cluster_name", json_span(broker_cluster_name(c->broker)), "alarms",
+                             alarms_json(c), "queues", json_unsigned(s.queues), "is_restricted", true));
+}
+
 static void cluster_summary(struct mgmt_request *r)
 {
+    if (!request_has_access(r, MGMT_MONITORING)) {
+        answer_without_nodes(r);
+        return;
+    }
     struct summary *s = mem_alloc(sizeof(*s));
     *s = (struct summary){
         .request = r, .reports = json_object(), .totals = json_object(), .nodes = json_array(), .waiting = 2};
@@ -223,8 +242,8 @@ static void cluster_summary(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "cluster_summary",
      .run = cluster_summary,
-     .access = MGMT_MONITORING,
-     .flags = MGMT_INTERNAL | MGMT_LOCAL},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_INTERNAL | MGMT_LOCAL | MGMT_OVER_URL},
     {.name = "local_summary",
      .run = local_summary,
      .access = MGMT_MONITORING,

@@ -72,6 +72,7 @@ static const struct mgmt_op ops[] = {
      .help = "Lists the old behaviours that clients have used under compatibility 3 or 4.2, "
              "and what they would meet under 4. It covers all vhosts, or the one that -p names.",
      .banner = "Listing the behaviours of RabbitMQ 3 that clients have used ...",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_compatibility_ops, "RabbitMQ 3", ops);

@@ -102,8 +102,8 @@ bool request_may_change_user(struct mgmt_request *r, struct span name)
 {
     const struct broker_user_info *u = find_protected(r, name);
     if (u) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the user '%s' is protected: use warrenctl to change it",
-                  u->name);
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR,
+                  "the user '%s' is protected: change it with warrenctl on a node's host", u->name);
     }
     return !u;
 }
@@ -123,7 +123,7 @@ bool request_skip_protected_users(struct mgmt_request *r, json_t *users, struct 
                              definitions_difference(SECTION_USERS, entry, existing);
         json_decref(existing);
         if (differs) {
-            buf_printf(why, "the user '%s' is protected: use warrenctl to change it", u->name);
+            buf_printf(why, "the user '%s' is protected: change it with warrenctl on a node's host", u->name);
             return false;
         }
         json_array_set_new(users, i, json_null());

@@ -430,7 +430,7 @@ static const struct mgmt_op ops[] = {
          "The file \"-\" is standard output. With -p it writes what is in one vhost. The file holds password "
          "hashes.",
      .audit_name = "export_definitions",
-     .flags = MGMT_WRITES_FILE},
+     .flags = MGMT_WRITES_FILE | MGMT_OVER_URL},
     {.name = "import_definitions",
      .run = import_definitions,
      .usage = "[FILE] [--format FORMAT] [--skip-if-unchanged] [--spread] [--accept-loss]",
@@ -439,11 +439,11 @@ static const struct mgmt_op ops[] = {
          "nothing is deleted. Without FILE it reads standard input. With -p it imports the definitions of "
          "one vhost into that vhost. With --spread, new classic queues take turns among the nodes. If its "
          "policies would remove waiting messages, it needs --accept-loss.",
-     .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE | MGMT_READS_DEFINITIONS,
+     .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE | MGMT_READS_DEFINITIONS | MGMT_OVER_URL,
      .timeout_s = 600},
     {.name = "restore_definitions",
      .run = restore_definitions,
      .audit_name = "restore_definitions",
-     .flags = MGMT_INTERNAL | MGMT_WRITES_METADATA | MGMT_READS_DEFINITIONS},
+     .flags = MGMT_INTERNAL | MGMT_WRITES_METADATA | MGMT_READS_DEFINITIONS | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_definitions_ops, "Definitions", ops);

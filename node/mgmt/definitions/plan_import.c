@@ -238,6 +238,6 @@ static const struct mgmt_op ops[] = {
     {.name = "plan_import",
      .run = plan_import,
      .usage = "[--overwrite] [--backup]",
-     .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY | MGMT_READS_DEFINITIONS},
+     .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY | MGMT_READS_DEFINITIONS | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_import_plan_ops, NULL, ops);

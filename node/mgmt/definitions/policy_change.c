@@ -257,10 +257,10 @@ static const struct mgmt_op ops[] = {
      .run = plan_policy,
      .usage = PLAN_USAGE,
      .access = MGMT_POLICYMAKER,
-     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_NEEDS_MAJORITY},
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_NEEDS_MAJORITY | MGMT_OVER_URL},
     {.name = "plan_operator_policy",
      .run = plan_operator_policy,
      .usage = PLAN_USAGE,
-     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_NEEDS_MAJORITY},
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_NEEDS_MAJORITY | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_policy_plan_ops, NULL, ops);

@@ -212,12 +212,12 @@ static const struct mgmt_op ops[] = {
              "amq.rabbitmq.trace. --pattern is a topic pattern for publish.EXCHANGE and deliver.QUEUE, and "
              "--routing-key is one for the routing key. It ends at the expiry or with a restart.",
      .banner = "Starting tracing for vhost \"{vhost}\" ...",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_OVER_URL},
     {.name = "trace_off",
      .run = trace_off,
      .help = "Ends what trace_on has started on this node.",
      .banner = "Stopping tracing for vhost \"{vhost}\" ...",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE | MGMT_OVER_URL},
     {.name = "start_trace",
      .run = start_trace,
      .usage = "NAME [--format text|json] " FILTER_USAGE,
@@ -235,6 +235,7 @@ static const struct mgmt_op ops[] = {
      .listing = &traces,
      .usage = "[COLUMN...]",
      .help = "Lists the traces of all nodes and vhosts. That of trace_on has no name.",
-     .banner = "Listing traces ..."},
+     .banner = "Listing traces ...",
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_trace_ops, "Events and tracing", ops);

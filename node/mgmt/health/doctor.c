@@ -260,6 +260,6 @@ static const struct mgmt_op ops[] = {
          "includes silenced findings. --level also lists what waits for a higher cluster level.",
      .banner = "Examining the cluster from node {node} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_BEFORE_READY},
+     .flags = MGMT_BEFORE_READY | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_doctor_ops, "Health checks", ops);

@@ -241,10 +241,12 @@ static const struct mgmt_op ops[] = {
      .run = verb_check_leaders,
      .usage = "PATTERN [--across-all-vhosts]",
      .help = "Fails if a quorum queue whose name matches PATTERN has no leader.",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
     {.name = "check_if_new_quorum_queue_replicas_have_finished_initial_sync",
      .run = verb_check_replicas,
      .help = "Fails while a new replica of a quorum queue, a stream or the metadata store on this node does not vote yet.",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_health_ops, "Health checks", ops);

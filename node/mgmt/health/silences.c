@@ -209,17 +209,18 @@ static const struct mgmt_op ops[] = {
      .help = "Leaves the findings of a check out of doctor's answer and its metrics. NAME limits that to one "
              "queue, exchange, link, vhost, node or zone, or with --prefix to those whose names begin so.",
      .banner = "Silencing the check {0} ...",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE},
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE | MGMT_OVER_URL},
     {.name = "unsilence_finding",
      .run = unsilence_finding,
      .usage = "CHECK [NAME]",
      .help = "Removes the silence that was set with the same arguments.",
      .banner = "Removing a silence of the check {0} ...",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE},
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE | MGMT_OVER_URL},
     {.name = "list_silences",
      .listing = &silences,
      .help = "Lists the silenced findings.",
      .banner = "Listing silences ...",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_silence_ops, "Health checks", ops);

@@ -377,7 +377,7 @@ static const struct mgmt_op ops[] = {
      .help = "Discards this node's samples of lengths and rates, or with --all those of all nodes. The "
              "counters keep their values.",
      .banner = "Resetting the statistics database ...",
-     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
     {.name = "local_history", .run = local_history, .usage = "SUBJECT", .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_local_history_ops, "Nodes", ops);

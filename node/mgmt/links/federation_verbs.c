@@ -51,7 +51,8 @@ static const struct mgmt_op ops[] = {
      .usage = "[COLUMN...] [--only-down]",
      .help = "Lists the federation links of the whole cluster, or only those that are down.",
      .banner = "Listing federation links ...",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
     {.name = "restart_federation_link",
      .run = restart_federation_link,
      .usage = "ID",
@@ -59,6 +60,6 @@ static const struct mgmt_op ops[] = {
              "buffer queue and its messages stay.",
      .banner = "Restarting federation link {0} ...",
      .access = MGMT_POLICYMAKER,
-     .flags = MGMT_WRITES_METADATA},
+     .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_federation_ops, "Shovels and federation", ops);

@@ -102,6 +102,7 @@ static const struct mgmt_op ops[] = {
      .usage = "[COLUMN...]",
      .help = "Lists the shovels and federation links of all vhosts, with their node, state and last error.",
      .banner = "Listing links ...",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_link_ops, "Shovels and federation", ops);

@@ -178,7 +178,8 @@ static void plan_move(struct mgmt_request *r)
 #define MOVE_USAGE "QUEUE TARGET " MESSAGE_FILTER_USAGE " [--all] [" BALANCE_FLAG "]"
 #define REDRIVE_USAGE "QUEUE " MESSAGE_FILTER_USAGE " [--trust-headers] [" BALANCE_FLAG "]"
 #define PLAN                                                                                                 \
-    .access = MGMT_MANAGEMENT, .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_INTERNAL, .timeout_s = 3600
+    .access = MGMT_MANAGEMENT, .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_INTERNAL | MGMT_OVER_URL,    \
+    .timeout_s = 3600
 
 static const struct mgmt_op ops[] = {
     {.name = "browse",
@@ -187,14 +188,14 @@ static const struct mgmt_op ops[] = {
      .help = "Lists messages of a queue or a stream, oldest first, without taking them. A page has 100 "
              "unless --limit says otherwise, and --after gives the next. JSON output has the properties too.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "delete_messages",
      .run = delete_messages,
      .usage = DELETE_USAGE,
      .help = "Deletes the chosen ready or delayed messages of a queue. They are neither dead-lettered "
              "nor kept. With --state kept it deletes kept messages.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL,
      .timeout_s = 3600},
     {.name = "move_messages",
      .run = move_messages,
@@ -203,7 +204,7 @@ static const struct mgmt_op ops[] = {
              "target has confirmed it. The move stops before the target would drop messages, unless "
              "--accept-loss is given.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL,
      .timeout_s = 3600},
     {.name = "redrive",
      .run = move_messages,
@@ -211,7 +212,7 @@ static const struct mgmt_op ops[] = {
      .help = "Moves dead letters back to the queues in which they died. With --trust-headers, an x-death "
              "header that came from a client or another broker counts too.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL,
      .timeout_s = 3600},
     {.name = "plan_delete_messages", .run = plan_deletion, .usage = DELETE_USAGE, PLAN},
     {.name = "plan_move_messages", .run = plan_move, .usage = MOVE_USAGE, PLAN},

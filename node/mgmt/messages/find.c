@@ -293,7 +293,7 @@ static const struct mgmt_op ops[] = {
          "Searches all queues and streams of a vhost, and the messages that they have kept. It ends at 100 "
          "messages unless --limit says otherwise. Ctrl-C stops it and prints what it has found.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST,
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL,
      .timeout_s = 3600},
 };
 MGMT_SUBJECT(mgmt_find_ops, "Queues", ops);

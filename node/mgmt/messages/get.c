@@ -295,6 +295,7 @@ static const struct mgmt_op ops[] = {
      .help = "Takes messages from a queue. The file holds a JSON object with queue, count, ackmode, encoding "
              "and optionally truncate, as in the HTTP API.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_AS_CLIENT | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_READS_FILE},
+     .flags = MGMT_IN_VHOST | MGMT_AS_CLIENT | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_READS_FILE |
+              MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_get_ops, "Queues", ops);

@@ -228,7 +228,7 @@ static const struct mgmt_op ops[] = {
      .help = "Lists the longest message groups of a queue with the consumers that hold their messages. It "
              "gives 100 unless --limit says otherwise.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "local_message_groups",
      .run = local_message_groups,
      .usage = "GROUP [--limit COUNT]",

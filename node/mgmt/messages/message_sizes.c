@@ -66,6 +66,7 @@ static const struct mgmt_op ops[] = {
      .run = message_size_stats,
      .help = "Counts, by size, the messages that the running nodes have received since they started.",
      .banner = "Gathering message size statistics across the cluster using node {node} ...",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_message_size_ops, "Diagnostics", ops);

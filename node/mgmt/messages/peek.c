@@ -204,7 +204,7 @@ static void verb_peek(struct mgmt_request *r)
              r->mgmt->config.node_name);
     request_banner(r, banner);
     const struct broker_queue *q = request_quorum_queue(r, "Cannot peek into a classic queue");
-    if (q) {
+    if (q && request_require(r, ACCESS_READ, "queue", q->name)) {
         const struct leader_question question = {
             .request = json_pack("{s:s, s:[o, s], s:{}}", "verb", "local_peek", "args",
                                  json_sprintf("%llu", (unsigned long long)q->target->group), position, "options"),
@@ -222,7 +222,8 @@ static const struct mgmt_op ops[] = {
      .run = verb_peek,
      .usage = "QUEUE POSITION",
      .help = "Shows a ready message of a quorum queue without taking it. Position 1 is the next to be "
-             "delivered."},
+             "delivered.",
+     .flags = MGMT_OVER_URL},
     {.name = "local_peek", .run = verb_local_peek, .usage = "GROUP POSITION", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_peek_ops, "Queues", ops);

@@ -334,12 +334,12 @@ static const struct mgmt_op ops[] = {
      .help = "Publishes one message and waits for its confirm. The file holds a JSON object with exchange, "
              "routing_key, properties, payload and payload_encoding (string or base64).",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_AS_CLIENT | MGMT_READS_FILE,
+     .flags = MGMT_IN_VHOST | MGMT_AS_CLIENT | MGMT_READS_FILE | MGMT_OVER_URL,
      .timeout_s = 30},
     {.name = "publish_messages",
      .run = verb_publish_message,
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_AS_CLIENT | MGMT_INTERNAL,
+     .flags = MGMT_IN_VHOST | MGMT_AS_CLIENT | MGMT_INTERNAL | MGMT_OVER_URL,
      .timeout_s = 30},
 };
 MGMT_SUBJECT(mgmt_publish_ops, "Queues", ops);

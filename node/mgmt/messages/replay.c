@@ -107,13 +107,13 @@ static const struct mgmt_op ops[] = {
          "before its target would drop messages, unless --accept-loss is given. --after and --bounds "
          "continue one that has stopped.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL,
      .timeout_s = 3600},
     {.name = "plan_replay",
      .run = plan_replay,
      .usage = USAGE,
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_INTERNAL,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_INTERNAL | MGMT_OVER_URL,
      .timeout_s = 3600},
 };
 MGMT_SUBJECT(mgmt_replay_ops, "Queues", ops);

@@ -390,6 +390,6 @@ static const struct mgmt_op ops[] = {
      .usage = "QUEUE " MESSAGE_FILTER_USAGE " [--reason REASON] [--offset OFFSET] [--truncate BYTES] "
               "[--before ID] [--follow] [--cursor CURSOR]",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_INTERNAL},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_INTERNAL | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_tail_ops, NULL, ops);

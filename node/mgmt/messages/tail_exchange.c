@@ -235,7 +235,10 @@ static void tail_exchange(struct mgmt_request *r)
 
 // Like any trace, it needs the administrator tag: it does not look at topic permissions.
 static const struct mgmt_op ops[] = {
-    {.name = "tail_exchange", .run = tail_exchange, .usage = USAGE, .flags = MGMT_IN_VHOST | MGMT_INTERNAL},
+    {.name = "tail_exchange",
+     .run = tail_exchange,
+     .usage = USAGE,
+     .flags = MGMT_IN_VHOST | MGMT_INTERNAL | MGMT_OVER_URL},
     {.name = "local_tail_exchange",
      .run = local_tail_exchange,
      .usage = USAGE,

@@ -53,6 +53,6 @@ static const struct mgmt_op ops[] = {
              "messages, even unacknowledged ones, and with --if-unused if it has consumers.",
      .banner = "Deleting queue '{0}' on vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_delete_queue_ops, "Queues", ops);

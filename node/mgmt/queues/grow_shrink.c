@@ -436,6 +436,8 @@ static void verb_shrink(struct mgmt_request *r)
     }
 }
 
+#define PLAN_OPTIONS " [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type TYPE] [--membership HOW] [--errors-only]"
+
 static const struct mgmt_op ops[] = {
     {.name = "add_member",
      .run = verb_add_member,
@@ -443,36 +445,39 @@ static const struct mgmt_op ops[] = {
      .help = "Adds a replica of a quorum queue on NODE. A promotable replica starts to vote once it has "
              "caught up; with voter the command waits for that. It does not change the membership of an existing "
              "replica, and fails if --membership asks for that.",
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE | MGMT_OVER_URL},
     {.name = "delete_member",
      .run = verb_delete_member,
      .usage = "QUEUE NODE",
      .help = "Removes the replica of a quorum queue from NODE. The last replica cannot be removed.",
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE | MGMT_OVER_URL},
     {.name = "grow",
      .run = verb_grow,
      .usage = "NODE all|even [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type all|quorum|stream]"
               " [--membership promotable|voter|non_voter] [--errors-only]",
      .help = "Adds a replica on NODE to all matching quorum queues and streams, or to those with an even "
              "number of replicas. --membership applies to quorum queues; with non_voter streams are left out.",
-     .flags = MGMT_CHANGES,
+     .flags = MGMT_CHANGES | MGMT_OVER_URL,
      .timeout_s = 3600},
     {.name = "grow_to_count",
      .run = verb_grow_to_count,
      .usage = "COUNT all|even [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type quorum|stream|all]"
               " [--membership promotable|voter|non_voter] [--errors-only]",
      .help = "Adds replicas to matching quorum queues until each has COUNT. --type takes in streams.",
-     .flags = MGMT_CHANGES,
+     .flags = MGMT_CHANGES | MGMT_OVER_URL,
      .timeout_s = 3600},
     {.name = "shrink",
      .run = verb_shrink,
      .usage = "NODE [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type all|quorum|stream] [--errors-only]",
      .help = "Removes the replicas of all matching quorum queues and streams from NODE. It adds none, and warns of "
              "queues that it leaves short; decommission moves replicas instead.",
-     .flags = MGMT_CHANGES,
+     .flags = MGMT_CHANGES | MGMT_OVER_URL,
      .timeout_s = 3600},
-    {.name = "plan_grow", .run = verb_grow, .usage = "NODE all|even", .flags = MGMT_INTERNAL},
-    {.name = "plan_grow_to_count", .run = verb_grow_to_count, .usage = "COUNT all|even", .flags = MGMT_INTERNAL},
-    {.name = "plan_shrink", .run = verb_shrink, .usage = "NODE", .flags = MGMT_INTERNAL},
+    {.name = "plan_grow", .run = verb_grow, .usage = "NODE all|even" PLAN_OPTIONS, .flags = MGMT_INTERNAL | MGMT_OVER_URL},
+    {.name = "plan_grow_to_count",
+     .run = verb_grow_to_count,
+     .usage = "COUNT all|even" PLAN_OPTIONS,
+     .flags = MGMT_INTERNAL | MGMT_OVER_URL},
+    {.name = "plan_shrink", .run = verb_shrink, .usage = "NODE" PLAN_OPTIONS, .flags = MGMT_INTERNAL | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_member_ops, "Replicas", ops);

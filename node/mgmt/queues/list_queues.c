@@ -461,6 +461,6 @@ static const struct mgmt_op ops[] = {
          "node, and --global the queues of all vhosts.",
      .banner = "Listing queues for vhost {vhost} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_queue_list_ops, "Queues", ops);

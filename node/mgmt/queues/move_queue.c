@@ -151,7 +151,7 @@ static const struct mgmt_op ops[] = {
              "NODE "
              "becomes its leader and, unless it has a replica, takes over that of the former leader.",
      .banner = "Moving queue {0} in vhost {vhost} to node {1} ...",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE | MGMT_OVER_URL,
      .timeout_s = 3600},
     {.name = "local_move_queue", .run = verb_local_move_queue, .usage = "GROUP NODE", .flags = MGMT_INTERNAL},
 };

@@ -232,14 +232,14 @@ static const struct mgmt_op ops[] = {
              "The pause lasts until resume_queue, or for the given time. Pausing again replaces that time.",
      .banner = "Pausing queue '{0}' in vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
     {.name = "resume_queue",
      .run = resume_queue,
      .usage = "QUEUE",
      .help = "Lets a paused queue deliver again. It also succeeds if the queue is not paused.",
      .banner = "Resuming queue '{0}' in vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
     {.name = "local_pause_queue", .run = local_pause_queue, .usage = "GROUP MS", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_pause_ops, "Queues", ops);

@@ -125,6 +125,6 @@ static const struct mgmt_op ops[] = {
      .help = "Deletes the ready messages of a queue.",
      .banner = "Purging queue '{0}' in vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_purge_ops, "Queues", ops);

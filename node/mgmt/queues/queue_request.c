@@ -34,11 +34,12 @@ const struct broker_queue *request_quorum_queue(struct mgmt_request *r, const ch
     return q;
 }
 
-// As in RabbitMQ, the HTTP API leaves an exclusive queue to its connection, even for an administrator.
+// As in RabbitMQ, the HTTP API leaves an exclusive queue to its connection, even for an administrator. So
+// does a command over --url.
 bool request_refuses_exclusive(struct mgmt_request *r, const struct broker_queue *q)
 {
     struct broker_result why;
-    const bool is_refused = request_is_http(r) && q->is_exclusive &&
+    const bool is_refused = (request_is_http(r) || request_is_over_url(r)) && q->is_exclusive &&
                             node_is_up(r->mgmt, q->target->members[0].node_id) &&
                             broker_queue_refuses(r->mgmt->broker, q, 0, &why) && why.rc == RC_CONFLICT;
     if (is_refused) {

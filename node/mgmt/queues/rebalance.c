@@ -386,13 +386,17 @@ static const struct mgmt_op ops[] = {
      .help = "Spreads the leaders of matching queues evenly over the nodes. With --replicas it first moves "
              "replicas from full nodes to emptier ones, which fills a new node. --dry-run counts the leaders "
              "that would move, or prints the plan for the replicas.",
-     .flags = MGMT_CHANGES,
+     .flags = MGMT_CHANGES | MGMT_OVER_URL,
      .timeout_s = 86400},
     {.name = "post_upgrade",
      .run = verb_rebalance,
      .help = "Spreads the leaders of all queues and streams evenly again, after the last node has been upgraded.",
-     .flags = MGMT_CHANGES,
+     .flags = MGMT_CHANGES | MGMT_OVER_URL,
      .timeout_s = 86400},
-    {.name = "plan_rebalance", .run = verb_plan_rebalance, .usage = "[all|quorum|stream|classic]", .flags = MGMT_INTERNAL, .timeout_s = 600},
+    {.name = "plan_rebalance",
+     .run = verb_plan_rebalance,
+     .usage = "[all|quorum|stream|classic] [--replicas] [--dry-run] [--vhost-pattern REGEX] [--queue-pattern REGEX]",
+     .flags = MGMT_INTERNAL | MGMT_OVER_URL,
+     .timeout_s = 600},
 };
 MGMT_SUBJECT(mgmt_rebalance_ops, "Replicas", ops);

@@ -158,7 +158,7 @@ static const struct mgmt_op ops[] = {
      .usage = "QUEUE NODE",
      .help =
          "Moves the leader of a quorum queue or stream to its replica on NODE, and waits until that leads.",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_WHILE_PASSIVE | MGMT_OVER_URL},
     {.name = "local_transfer", .run = verb_local_transfer, .usage = "GROUP NODE", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_transfer_ops, "Replicas", ops);

@@ -115,6 +115,6 @@ static const struct mgmt_op ops[] = {
              "given time. --local keeps those with a replica on this node.",
      .banner = "Listing unresponsive queues for vhost {vhost} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_unresponsive_ops, "Queues", ops);

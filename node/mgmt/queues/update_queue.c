@@ -367,6 +367,6 @@ static const struct mgmt_op ops[] = {
          "wins.",
      .banner = "Updating queue '{0}' in vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_update_queue_ops, "Queues", ops);

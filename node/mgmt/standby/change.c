@@ -228,7 +228,7 @@ static const struct mgmt_op ops[] = {
              "primary has lost are then gone for good, so back the standby up first. --dry-run counts what "
              "it deletes.",
      .banner = "Copying again in vhost \"{vhost}\" ...",
-     .flags = FLAGS | MGMT_IN_VHOST | MGMT_WHOLE_NAMES,
+     .flags = FLAGS | MGMT_IN_VHOST | MGMT_WHOLE_NAMES | MGMT_OVER_URL,
      .timeout_s = 120},
     {.name = "set_standby_uri",
      .run = set_standby_uri,
@@ -236,13 +236,13 @@ static const struct mgmt_op ops[] = {
      .help = "Corrects the address or the password of a standby's primary. A promoted vhost calls its former "
              "primary at the new address, and closes it.",
      .banner = "Setting the address of the other site of vhost \"{vhost}\" ...",
-     .flags = FLAGS | MGMT_IN_VHOST},
+     .flags = FLAGS | MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "stop_standby",
      .run = stop_standby,
      .usage = "[--all-vhosts]",
      .help = "Makes a primary forget its standby, or a promoted vhost forget its former primary. That one is "
              "then no longer closed when it returns.",
      .banner = "Forgetting the other site of vhost \"{vhost}\" ...",
-     .flags = FLAGS | MGMT_IN_VHOST},
+     .flags = FLAGS | MGMT_IN_VHOST | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_standby_change_ops, "Standby", ops);

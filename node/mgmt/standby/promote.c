@@ -330,7 +330,7 @@ static const struct mgmt_op ops[] = {
              "with a node "
              "that is down. --dry-run prints the recovery point and what is left out.",
      .banner = "Promoting vhost \"{vhost}\" ...",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE | MGMT_OVER_URL,
      .timeout_s = 120},
     {.name = "local_standby_left_out",
      .run = local_standby_left_out,

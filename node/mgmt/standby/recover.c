@@ -523,7 +523,7 @@ static const struct mgmt_op ops[] = {
          "names, "
          "and declares those that are missing. --dry-run counts them. The command can be repeated.",
      .banner = "Recovering messages in vhost \"{vhost}\" ...",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE | MGMT_OVER_URL,
      .timeout_s = 3600},
 };
 MGMT_SUBJECT(mgmt_standby_recover_ops, "Standby", ops);

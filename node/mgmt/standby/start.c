@@ -333,7 +333,7 @@ static const struct mgmt_op ops[] = {
          "were not copied also needs --accept-loss. Repeating the command changes its options. --all-vhosts "
          "follows every open vhost of the other site.",
      .banner = "Starting a standby in vhost \"{vhost}\" ...",
-     .flags = MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE,
+     .flags = MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE | MGMT_OVER_URL,
      .timeout_s = 120},
 };
 MGMT_SUBJECT(mgmt_standby_start_ops, "Standby", ops);

@@ -202,6 +202,7 @@ static const struct mgmt_op ops[] = {
      .usage = "[-p|--vhost VHOST] [--all-vhosts] [COLUMN...]",
      .help = "Lists the vhosts that are a standby or have one, with their state and recovery point.",
      .banner = "Listing standbys ...",
-     .access = MGMT_MONITORING},
+     .access = MGMT_MONITORING,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_standby_status_ops, "Standby", ops);

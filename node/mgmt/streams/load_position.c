@@ -42,7 +42,7 @@ static void load_extent(struct mgmt_request *r)
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "load_extent", .run = load_extent, .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
+    {.name = "load_extent", .run = load_extent, .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "load_position",
      .run = load_position,
      .usage = "STREAM --reference NAME",

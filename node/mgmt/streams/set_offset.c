@@ -70,6 +70,6 @@ static const struct mgmt_op ops[] = {
      .usage = "STREAM REFERENCE OFFSET",
      .help = "Sets the offset that is stored in a stream under a consumer's name. Stop the consumer first.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_set_offset_ops, "Streams", ops);

@@ -150,7 +150,7 @@ static void verb_reset_offset(struct mgmt_request *r)
         return;
     }
     const uint64_t stream = request_stream(r, request_option(r, "stream", ""));
-    if (stream) {
+    if (stream && request_require(r, ACCESS_READ, "queue", span_str(request_option(r, "stream", "")))) {
         stream_query_offset(request_streams(r), stream, reference, on_offset_found, r);
     }
 }
@@ -238,25 +238,25 @@ static const struct mgmt_op ops[] = {
              "offsets and publisher sequences instead.",
      .banner = "Status of stream {0} on node {node} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "add_replica",
      .run = verb_add_replica,
      .usage = "STREAM NODE",
      .help = "Adds a replica of a stream on NODE. It counts towards the majority once it has caught up.",
      .banner = "Adding a replica for stream {0} on node {1}...",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE},
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE | MGMT_OVER_URL},
     {.name = "delete_replica",
      .run = verb_delete_replica,
      .usage = "STREAM NODE",
      .help = "Removes the replica of a stream from NODE. The last replica cannot be removed.",
      .banner = "Removing a replica of queue {0} on node {1}...",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE},
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE | MGMT_OVER_URL},
     {.name = "restart_stream",
      .run = verb_restart_stream,
      .usage = "STREAM [--preferred-leader-node NODE]",
      .help = "Holds a new election for a stream's leader. Clients stay connected.",
      .banner = "Restarting stream {0}...",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE},
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_WHILE_PASSIVE | MGMT_OVER_URL},
     {.name = "list_stream_tracking",
      .run = verb_list_stream_tracking,
      .usage = "STREAM [--all] [--offset] [--writer]",
@@ -264,12 +264,12 @@ static const struct mgmt_op ops[] = {
              "named publisher.",
      .banner = "Listing tracking information for stream {0} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "reset_offset",
      .run = verb_reset_offset,
      .usage = "--stream STREAM --reference NAME",
      .help = "Sets the offset that a consumer has stored in a stream to 0.",
      .banner = "Resetting stored offset ...",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_stream_ops, "Streams", ops);

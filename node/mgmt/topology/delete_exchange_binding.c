@@ -87,12 +87,12 @@ static const struct mgmt_op ops[] = {
      .help = "Deletes an exchange with its bindings.",
      .banner = "Deleting exchange '{0}' on vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL},
     {.name = "delete_binding",
      .run = delete_binding,
      .usage = "SOURCE queue|exchange DESTINATION KEY",
      .help = "Deletes a binding. KEY is its properties_key column in list_bindings.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_unbind_ops, "Exchanges", ops);

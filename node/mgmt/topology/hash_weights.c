@@ -36,6 +36,6 @@ static const struct mgmt_op ops[] = {
      .help = "Lists the destinations of a consistent-hash exchange with the weight that counts for each.",
      .banner = "Inspecting consistent hashing ring state for exchange {0} in virtual host '{vhost}'...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_hash_weight_ops, "Diagnostics", ops);

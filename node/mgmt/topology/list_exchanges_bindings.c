@@ -191,14 +191,14 @@ static const struct mgmt_op ops[] = {
      .help = "Lists the exchanges of a vhost, or with --global of all vhosts.",
      .banner = "Listing exchanges for vhost {vhost} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "list_bindings",
      .listing = &bindings,
      .usage = "[COLUMN...] [--global]",
      .help = "Lists the bindings of a vhost, or with --global of all vhosts.",
      .banner = "Listing bindings for vhost {vhost} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "local_exchange_stats", .run = local_exchange_stats, .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_exchange_ops, "Exchanges", ops);

@@ -182,7 +182,7 @@ KINDS(FUNCTION)
 #define ROW(kind, exists, noun, tag, scope) \
     {.name = "put_" #kind, .run = put_##kind, .usage = "[FILE]", .access = (tag), \
      .help = "Sets up " noun " from one JSON object. It has the fields that a definitions file gives it.", \
-     .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE | (scope)},
+     .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE | MGMT_OVER_URL | (scope)},
 static const struct mgmt_op ops[] = {KINDS(ROW)};
 // clang-format on
 MGMT_SUBJECT(mgmt_put_ops, "Definitions", ops);

@@ -145,6 +145,7 @@ static const struct mgmt_op ops[] = {
      .help =
          "Lists the AMQP 1.0 connections of all nodes. The column `sessions` has their sessions and links.",
      .banner = "Listing AMQP 1.0 connections ...",
-     .access = MGMT_MANAGEMENT},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_amqp10_ops, "AMQP 1.0", ops);

@@ -13,7 +13,35 @@
 
 enum { PART_BYTES = 512 << 10, COMMAND_RECORDS_MAX = 256, COMMAND_BYTES = 256 << 10 };
 
+// The records are those of all clients, so the caller needs the permissions for every topic. Returns false if
+// the request has been answered, or waits.
+static bool may_use_all_topics(struct mgmt_request *r, enum broker_access access)
+{
+    const struct mqtt_service *service = request_protocol(r, "mqtt");
+    const struct span exchange = span_str(service->settings.exchange);
+    if (!request_require(r, access, "exchange", exchange)) {
+        return false;
+    }
+    const bool may_use =
+        request_user(r).len == 0 || broker_topic_allowed(r->mgmt->broker, request_caller(r), request_vhost(r),
+                                                         access, exchange, span_str("#"));
+    if (!may_use && !request_must_wait(r)) {
+        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "a topic permission keeps the user from some MQTT topics");
+    }
+    return may_use;
+}
+
 // ---- backup_mqtt ----
+
+// Takes the answer. A vhost without records needs no permission.
+static void answer_batch(struct mgmt_request *r, json_t *answer)
+{
+    if (json_attachment(answer).len == 0 || may_use_all_topics(r, ACCESS_READ)) {
+        mgmt_answer(r, answer);
+    } else {
+        json_decref(answer);
+    }
+}
 
 struct saving {
     struct position {
@@ -48,8 +76,8 @@ static json_t *next_cursor(const struct position *at)
 static void answer_saved(void *ctx)
 {
     struct saving *s = ctx;
-    mgmt_answer(s->request, backup_batch_answer(s->count > 0 ? buf_span(&s->batch) : span_str(""), s->count,
-                                                next_cursor(&s->at)));
+    answer_batch(s->request, backup_batch_answer(s->count > 0 ? buf_span(&s->batch) : span_str(""), s->count,
+                                                 next_cursor(&s->at)));
     buf_deinit(&s->batch);
     free(s);
 }
@@ -81,7 +109,7 @@ static struct saving_retained *begin_page(struct mgmt_request *r, struct span vh
 
 static void end_page(struct saving_retained *s, json_t *answer)
 {
-    mgmt_answer(s->request, answer);
+    answer_batch(s->request, answer);
     mqtt_page_free(s->page);
     buf_deinit(&s->batch);
     free(s);
@@ -293,7 +321,7 @@ static void restore_mqtt(struct mgmt_request *r)
     if (!mqtt_batch_read(json_attachment(r->request), &batch) ||
         !span_equal(batch.vhost, span_str(broker_vhost_info(request_vhost(r))->name))) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another vhost");
-    } else {
+    } else if (may_use_all_topics(r, ACCESS_WRITE)) {
         struct restoring *s = mem_alloc(sizeof(*s));
         *s = (struct restoring){
             .request = r, .service = service, .batch = batch, .rest = reader_of(batch.records)};
@@ -302,10 +330,13 @@ static void restore_mqtt(struct mgmt_request *r)
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "backup_mqtt", .run = backup_mqtt, .usage = "[CURSOR]", .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
+    {.name = "backup_mqtt",
+     .run = backup_mqtt,
+     .usage = "[CURSOR]",
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "restore_mqtt",
      .run = restore_mqtt,
      .usage = "[--overwrite]",
-     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_mqtt_backup_ops, NULL, ops);

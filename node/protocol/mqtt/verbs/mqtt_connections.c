@@ -66,12 +66,14 @@ static const struct mgmt_op ops[] = {
      .usage = "[COLUMN...]",
      .help = "Lists the MQTT connections of all nodes, without those over WebSocket.",
      .banner = "Listing MQTT connections ...",
-     .access = MGMT_MANAGEMENT},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
     {.name = "list_web_mqtt_connections",
      .listing = &web,
      .usage = "[COLUMN...]",
      .help = "Lists the MQTT connections over WebSocket of all nodes.",
      .banner = "Listing Web MQTT connections ...",
-     .access = MGMT_MANAGEMENT},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_mqtt_ops, "MQTT", ops);

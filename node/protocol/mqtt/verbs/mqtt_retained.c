@@ -160,14 +160,14 @@ static const struct mgmt_op ops[] = {
          "next.",
      .banner = "Listing retained messages in vhost \"{vhost}\" ...",
      .access = MGMT_MONITORING,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "clear_retained_messages",
      .run = clear_retained,
      .usage = "FILTER",
      .help =
          "Removes the retained MQTT messages whose topics match a filter. Subscribers are sent nothing. As "
          "in a subscription, a filter that starts with a wildcard matches no topic that starts with $.",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL,
      .timeout_s = 300},
 };
 MGMT_SUBJECT(mgmt_mqtt_retained_ops, "MQTT", ops);

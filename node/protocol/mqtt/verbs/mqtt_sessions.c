@@ -264,14 +264,14 @@ static const struct mgmt_op ops[] = {
          "for so long. A page has 100 unless --limit says otherwise, and --after gives the next.",
      .banner = "Listing persistent MQTT sessions in vhost \"{vhost}\" ...",
      .access = MGMT_MONITORING,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "clear_mqtt_sessions",
      .run = clear_sessions,
      .usage = "[CLIENT_ID] [--prefix TEXT] [--offline-for SECONDS] [--all]",
      .help =
          "Ends a persistent MQTT session, or those that list_mqtt_sessions shows with the same options, or "
          "all. Their clients are disconnected, their queues are deleted, and their wills are dropped.",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL,
      .timeout_s = 600},
 };
 MGMT_SUBJECT(mgmt_mqtt_session_ops, "MQTT", ops);

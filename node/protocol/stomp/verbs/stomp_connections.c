@@ -41,6 +41,7 @@ static const struct mgmt_op ops[] = {
      .usage = "[COLUMN...]",
      .help = "Lists the STOMP connections of all nodes, with those over WebSocket.",
      .banner = "Listing STOMP connections ...",
-     .access = MGMT_MANAGEMENT},
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_stomp_ops, "STOMP", ops);

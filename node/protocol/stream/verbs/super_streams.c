@@ -305,7 +305,7 @@ static const struct mgmt_op ops[] = {
      .help = "Lists the super streams of a vhost, with a row for each partition.",
      .banner = "Listing super streams ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_IN_VHOST | MGMT_OVER_URL},
     {.name = "add_super_stream",
      .run = verb_add_super_stream,
      .usage = "NAME [--partitions N] [--binding-keys KEYS] [--routing-keys KEYS] [--max-length-bytes SIZE]"
@@ -317,7 +317,7 @@ static const struct mgmt_op ops[] = {
          "--binding-keys. JSON is an object of further stream arguments, such as stream-filter-size-bytes.",
      .banner = "Adding a super stream...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL,
      .timeout_s = 60},
     {.name = "delete_super_stream",
      .run = verb_delete_super_stream,
@@ -325,7 +325,7 @@ static const struct mgmt_op ops[] = {
      .help = "Deletes a super stream's exchange and all its partitions, with their messages.",
      .banner = "Deleting a super stream...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL,
      .timeout_s = 60},
 };
 MGMT_SUBJECT(mgmt_super_stream_ops, "Streams", ops);
