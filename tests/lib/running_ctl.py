@@ -10,10 +10,11 @@ from warren import build
 class RunningCtl:
     """A context manager, which kills the command on exit."""
 
-    def __init__(self, cluster, node, *words):
-        command = [f"{build}/warrenctl", "--socket", f"{cluster.root}/{node}/control.sock", *map(str, words)]
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                                        stderr=subprocess.PIPE)
+    def __init__(self, cluster, node, *words, env=None):
+        """With `env`, its variables name the node."""
+        way = [] if env else ["--socket", f"{cluster.root}/{node}/control.sock"]
+        self.process = subprocess.Popen([f"{build}/warrenctl", *way, *map(str, words)], env=env,
+                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         self.lines, self.complaints = [], []
         outputs = [(self.process.stdout, self.lines), (self.process.stderr, self.complaints)]
         self.readers = [threading.Thread(target=self.read, args=pair) for pair in outputs]

@@ -60,8 +60,24 @@ static void print_findings(void)
 #undef CHECK
 }
 
-int main(void)
+// For the test of warrenctl --url, which asks for this table alone.
+static void print_operations(void)
 {
+    const struct mgmt_subject *subject;
+    for (size_t i = 0; (subject = mgmt_subject_at(i)); i++) {
+        for (const struct mgmt_op *op = subject->ops; op < subject->ops + subject->count; op++) {
+            printf("operations\t%s\t%s\t%s\n", op->name, op->flags & MGMT_IN_CLI ? "warrenctl" : "node",
+                   op->usage ? op->usage : "");
+        }
+    }
+}
+
+int main(int argc, char **argv)
+{
+    if (argc == 2 && strcmp(argv[1], "operations") == 0) {
+        print_operations();
+        return fflush(stdout) == 0 ? 0 : 1;
+    }
     print_routes();
     print_series("series", SCRAPE_PER_OBJECT);
     print_series("totals", SCRAPE_AGGREGATED);

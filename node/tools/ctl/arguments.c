@@ -23,6 +23,17 @@ static const struct common_option common[] = {
     {"[--file PATH]", "The path for --printer file.", false},
     {"[--dry-run]", "Changes nothing. Checks the command, and counts what it would delete, move or close.",
      false},
+    {"[--url URL]",
+     "Logs in over the HTTP port and runs the command as that user: https://USER@HOST:15671, with commas "
+     "between several hosts. WARREN_URL can replace it.",
+     false},
+    {"[--password-file PATH]", "The password for --url. Otherwise it is WARREN_PASSWORD, or is asked for.",
+     false},
+    {"[--token-file PATH]",
+     "The OAuth 2 token for a --url without a user. Otherwise it is WARREN_TOKEN, or is asked for.", false},
+    {"[--cacert PATH]",
+     "The authority that --url trusts in place of the system's. WARREN_CACERT can replace it.", false},
+    {"[--allow-plain-http]", "Lets --url send the login unencrypted to another host.", false},
     {"[--as USER]", "Runs the command with only that user's tags and permissions.", false},
     {"[--socket PATH]", "The node's command socket.", false},
     {"[--config PATH]", "The node's configuration, from which the socket and the secret are taken.", false},
@@ -191,12 +202,23 @@ static bool take_own(struct command *c, const char *name, const char *value)
         const char **text;
         bool *flag;
     } fields[] = {
-        {"node", &c->node, NULL},          {"socket", &c->socket, NULL},
-        {"config", &c->config, NULL},      {"erlang-cookie", &c->secret, NULL},
-        {"file", &c->output_file, NULL},   {"quiet", NULL, &c->is_quiet},
-        {"silent", NULL, &c->is_silent},   {"no-table-headers", NULL, &c->has_no_headers},
-        {"dry-run", NULL, &c->is_dry_run}, {"longnames", NULL, &c->has_long_names},
-        {"help", NULL, &c->wants_help},    {"version", NULL, &c->wants_version},
+        {"node", &c->node, NULL},
+        {"socket", &c->socket, NULL},
+        {"config", &c->config, NULL},
+        {"erlang-cookie", &c->secret, NULL},
+        {"file", &c->output_file, NULL},
+        {"quiet", NULL, &c->is_quiet},
+        {"silent", NULL, &c->is_silent},
+        {"no-table-headers", NULL, &c->has_no_headers},
+        {"dry-run", NULL, &c->is_dry_run},
+        {"longnames", NULL, &c->has_long_names},
+        {"help", NULL, &c->wants_help},
+        {"version", NULL, &c->wants_version},
+        {"url", &c->url, NULL},
+        {"password-file", &c->password_file, NULL},
+        {"cacert", &c->ca_file, NULL},
+        {"token-file", &c->token_file, NULL},
+        {"allow-plain-http", NULL, &c->allows_plain_http},
     };
     for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++) {
         if (strcmp(name, fields[i].name) != 0) {
@@ -290,14 +312,15 @@ static bool take_option(struct command *c, int argc, char *const *argv, int *i, 
         buf_printf(error, value ? "option --%s takes no value" : "option --%s needs a value", name);
         return false;
     }
-    if (!mgmt_has_word("socket config file", name) && !utf8_is_valid(span_str(value))) {
+    if (!mgmt_has_word("socket config file password-file token-file cacert", name) &&
+        !utf8_is_valid(span_str(value))) {
         buf_printf(error, "the value of --%s is not UTF-8", name);
         return false;
     }
     if (is_own && mgmt_option_combines(name)) {
         return add_filter(c, name, value, error);
     }
-    const bool is_single = is_own ? !item.is_repeated : mgmt_has_word("vhost as filter dry-run", name);
+    const bool is_single = is_own ? !item.is_repeated : mgmt_has_word("vhost as filter dry-run url", name);
     if (is_single && !check_single(c, name, value, error)) {
         return false;
     }

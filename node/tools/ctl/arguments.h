@@ -14,6 +14,8 @@ struct command {
     const struct mgmt_op *op;  // NULL if the verb is unknown.
     json_t *request;           // Owned; what is sent to the node.
     const char *node, *socket, *config, *secret, *output_file;
+    const char *url, *password_file, *token_file, *ca_file;  // See url_site.h.
+    bool allows_plain_http;
     enum formatter formatter;
     bool is_quiet, is_silent, has_no_headers, is_dry_run, has_long_names, wants_help, wants_version;
     json_t *given;        // Owned; the options that may not be repeated with another value.

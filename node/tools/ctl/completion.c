@@ -51,11 +51,12 @@ static void forward(struct context *x, const char *value)
 {
     char name[32];
     snprintf(name, sizeof(name), "%.*s", (int)x->option.name.len, (const char *)x->option.name.ptr);
-    if (!mgmt_has_word("node vhost socket config erlang-cookie longnames as", name)) {
+    const bool is_path = mgmt_has_word("socket config password-file token-file cacert", name);
+    if (!is_path && !mgmt_has_word("node vhost erlang-cookie longnames as url allow-plain-http", name)) {
         return;
     }
     // The shell has not expanded the word yet.
-    const bool is_at_home = mgmt_has_word("socket config", name) && span_starts_with(span_str(value), "~/");
+    const bool is_at_home = is_path && span_starts_with(span_str(value), "~/");
     const char *home = is_at_home ? getenv("HOME") : NULL;
     json_object_set_new(x->forwarded, name,
                         json_sprintf("--%s=%s%s", name, home ? home : "", home ? value + 1 : value));
@@ -165,7 +166,7 @@ static void exit_after(uint64_t ms)
 static json_t *ask_for_names(const struct command *c, const struct context *x,
                              const struct name_source *source, const char *prefix)
 {
-    const char *argv[16] = {c->program, "--quiet", source->verb, "name", "type"};
+    const char *argv[20] = {c->program, "--quiet", source->verb, "name", "type"};
     int argc = source->has_only_streams ? 5 : 4;
     for (void *it = json_object_iter(x->forwarded); it; it = json_object_iter_next(x->forwarded, it)) {
         assert((size_t)argc < sizeof(argv) / sizeof(argv[0]));
@@ -175,12 +176,14 @@ static json_t *ask_for_names(const struct command *c, const struct context *x,
     struct buf error = {0};
     json_t *answer = NULL;
     // A warning, such as one about the configuration, would land in the line that the user is typing.
-    if (command_parse(&listing, argc, (char *const *)argv, &error) && freopen("/dev/null", "w", stderr)) {
+    if (command_parse(&listing, argc, (char *const *)argv, &error) && url_choose(&listing, &error) &&
+        freopen("/dev/null", "w", stderr)) {
         json_object_set_new(listing.request, "query", json_pack("{s:s}", "name", prefix));
         exit_after(command_timeout_ms(c));
         struct target t;
         target_init(&t, &listing);
-        answer = target_ask(&t, listing.request, command_timeout_ms(c));
+        answer = target_log_in(&t, false);
+        answer = answer ? answer : target_ask(&t, listing.request, command_timeout_ms(c));
         target_deinit(&t);
         exit_after(0);
     }

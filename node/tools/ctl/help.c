@@ -117,7 +117,7 @@ void help_summary(struct buf *out, const char *program)
                    common_commands[i].effect);
     }
     buf_printf(out,
-               "\nOptions: -p VHOST, -n NODE, --formatter json, --dry-run\n"
+               "\nOptions: --url https://USER@HOST:15671, -p VHOST, --formatter json, --dry-run\n"
                "Run 'warren --dev' to start a node for development.\n"
                "Run '%s COMMAND -h' for the details of one command.\n"
                "Run '%s help' for all commands and options.\n",
@@ -170,6 +170,9 @@ static void put_paragraph(struct buf *out, const char *lead, const char *text)
 static void put_details(struct buf *out, const struct mgmt_op *op)
 {
     put_paragraph(out, "", op->help);
+    if (!(op->flags & MGMT_OVER_URL)) {
+        put_paragraph(out, "", "It is not available over --url.");
+    }
     if (op->listing && op->usage && strstr(op->usage, "COLUMN")) {
         put_paragraph(out, "Columns: ", op->listing->columns);
         put_paragraph(out, "Default columns: ", op->listing->defaults ? op->listing->defaults : "all");

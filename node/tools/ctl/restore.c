@@ -218,6 +218,9 @@ static json_t *make_plan(struct restore *r)
         }
     }
     json_t *error = restore_plan_make(&r->plan, r->definitions);
+    if (!error && r->target->command->url) {
+        error = restore_check_access(&r->plan, json_object_get(r->definitions, "queues"));
+    }
     if (!error && r->plan.unjudged) {
         buf_printf(&r->warning, "the node has not checked the definitions against its limits: %s\n",
                    json_string_value(r->plan.unjudged));

@@ -59,6 +59,12 @@ json_t *restore_plan_bindings(struct restore_plan *p, json_t *saved, json_t *pre
 // Removes the holds of the exchanges that have other bindings again. Appends to `warning` about the rest.
 json_t *restore_release_holds(struct restore_plan *p, struct buf *warning);
 
+// ---- restore_access.c ----
+
+// For a restore over --url. Gives an error answer if the user could not fill those of `queues` that the plan
+// loads, and otherwise NULL.
+json_t *restore_check_access(const struct restore_plan *p, json_t *queues);
+
 // ---- restore_preview.c ----
 
 // Gives the answer to --dry-run, and appends to `warning`. Each of `pauses` says until when in its "error".

@@ -353,7 +353,9 @@ static json_t *tail_exchange(struct tail *t)
     }
     json_t *failure = follow(t, print_exchange_page, false);
     json_object_set_new(options_of(t), "stop", json_string("true"));
-    json_decref(ask(t));
+    if (!flag_at(failure, "is_login_refused")) {
+        json_decref(ask(t));
+    }
     return failure;
 }
 

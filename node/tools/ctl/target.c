@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A node is reached through the command socket that the configuration gives it on this host. Failing that, a
 // named node is dialled on its cluster port, or asked through the local node. Without any configuration, the
-// user's only dev node or trial cluster is taken.
+// user's only dev node or trial cluster is taken. With --url, none of these ways is tried.
 #include "node/tools/ctl/target.h"
 #include "node/base/escape.h"
 #include "node/base/mem.h"
@@ -168,6 +168,10 @@ static void take_own_node(struct target *t)
 void target_init(struct target *t, const struct command *c)
 {
     *t = (struct target){.command = c};
+    if (c->url) {
+        t->name = c->node ? mem_strndup(c->node, strlen(c->node)) : NULL;
+        return;
+    }
     if (c->has_long_names) {
         setenv("RABBITMQ_USE_LONGNAME", "true", 1);
     }
@@ -194,8 +198,27 @@ void target_init(struct target *t, const struct command *c)
     search(t);
 }
 
+json_t *target_log_in(struct target *t, bool may_prompt)
+{
+    if (!t->command->url) {
+        return NULL;
+    }
+    json_t *error = url_site_init(&t->site, t->command, may_prompt);
+    struct buf why = {0};
+    if (!error && !url_transfer_load(&why)) {
+        error = cli_error(EXIT_UNAVAILABLE, "--url needs libcurl: %.*s", SPAN_TEXT(buf_span(&why)));
+    }
+    buf_deinit(&why);
+    t->url_client.site = &t->site;
+    t->url_client.connections = error ? NULL : url_connections_create();
+    return error;
+}
+
 void target_deinit(struct target *t)
 {
+    url_connections_destroy(t->url_client.connections);
+    url_site_deinit(&t->site);
+    json_decref(t->asked_node);
     node_config_deinit(&t->config);
     free(t->name);
     free(t->address);
@@ -204,6 +227,9 @@ void target_deinit(struct target *t)
 
 const char *target_name(const struct target *t)
 {
+    if (t->site.hosts_count > 0 && !t->name) {
+        return t->asked_node ? json_string_value(t->asked_node) : t->site.hosts[t->url_client.host].base;
+    }
     if (own_node(t)) {
         return json_string_value(json_object_get(own_node(t), "node"));
     }
@@ -448,8 +474,39 @@ static void begin_wait(const struct target *t, json_t *request)
                              is_users_verb ? verb : "");
 }
 
+static json_t *ask_url(struct target *t, json_t *request, uint64_t timeout_ms)
+{
+    if (t->name) {
+        json_object_set_new(request, "node", json_string(t->name));
+    }
+    json_t *answer = NULL;
+    struct buf why = {0};
+    begin_wait(t, request);
+    const enum rc rc =
+        url_client_ask(&t->url_client, request, client_now_ms() + timeout_ms + GRACE_MS, &answer, &why);
+    progress_line_end_wait();
+    if (rc == RC_NOT_FOUND) {
+        answer =
+            cli_error(EXIT_UNAVAILABLE, "no node has taken the command.\n%.*s", SPAN_TEXT(buf_span(&why)));
+        json_object_set_new(answer, "unreachable", json_true());
+    } else if (rc != RC_OK) {
+        answer = no_answer(request, rc);
+        buf_u8(&why, '\0');
+        json_object_set_new(answer, "warning", json_text((const char *)why.ptr));
+    } else if (json_is_string(json_object_get(answer, "asked_node"))) {
+        json_decref(t->asked_node);
+        t->asked_node = json_incref(json_object_get(answer, "asked_node"));
+        json_object_del(answer, "asked_node");
+    }
+    buf_deinit(&why);
+    return answer;
+}
+
 json_t *target_ask(struct target *t, json_t *request, uint64_t timeout_ms)
 {
+    if (t->command->url) {
+        return ask_url(t, request, timeout_ms);
+    }
     search(t);  // A command that waits for a node may have begun before it.
     if (json_array_size(t->own_nodes) > 1) {
         return refuse_to_choose(t);

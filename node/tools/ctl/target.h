@@ -3,6 +3,7 @@
 #pragma once
 #include "node/tools/ctl/arguments.h"
 #include "node/tools/ctl/client.h"
+#include "node/tools/ctl/url_client.h"
 
 struct target {
     const struct command *command;
@@ -16,9 +17,15 @@ struct target {
     bool is_alias;       // -n gave RabbitMQ's name for the local node, which `config` is for.
     bool is_local;       // The last answer came through a command socket.
     bool is_restarting;  // The node has said so. Until it is back, no other node is asked to forward to it.
+    // With --url, only `command` and `name` are set of the fields above.
+    struct url_site site;
+    struct url_client url_client;
+    json_t *asked_node;  // The name of the node that has answered last, or NULL.
 };
 
 void target_init(struct target *t, const struct command *c);
+// With --url, it reads the URL and the login, and must come before any request. Gives an error, or NULL.
+json_t *target_log_in(struct target *t, bool may_prompt);
 void target_deinit(struct target *t);
 // The node's name, as far as it is known without asking.
 const char *target_name(const struct target *t);

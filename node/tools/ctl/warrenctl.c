@@ -14,6 +14,7 @@
 #include "node/tools/ctl/suggestion.h"
 #include "node/tools/top/top.h"
 #include "node/mgmt/json.h"
+#include "node/mgmt/over_url.h"
 #include "node/mgmt/parse.h"
 #include <errno.h>
 #include <fcntl.h>
@@ -249,7 +250,8 @@ static json_t *run_on_node(struct command *c)
     if (!c->is_quiet) {
         progress_line_enable();
     }
-    answer = search_check_node(&t);
+    answer = target_log_in(&t, true);
+    answer = answer ? answer : search_check_node(&t);
     if (answer) {
         target_deinit(&t);
         return answer;
@@ -280,11 +282,29 @@ static json_t *execute_migrate(char **argv)
     return cli_error(EXIT_UNAVAILABLE, "cannot run %s: %s", slash ? path : name + 1, strerror(errno));
 }
 
+// Takes the answer.
+static int finish(const struct command *c, json_t *answer)
+{
+    const int exit_code = print_answer(c, answer);
+    json_decref(answer);
+    return exit_code;
+}
+
 static int run_verb(struct command *c, char **argv)
 {
+    struct buf error = {0};
+    const bool needs_no_node = mgmt_has_word("autocomplete completion version hash_password", c->verb) ||
+                               (strcmp(c->verb, "restore") == 0 && command_has_flag(c, "check"));
+    if (!needs_no_node && !url_choose(c, &error)) {
+        return fail_usage(c, &error);
+    }
+    c->url = needs_no_node ? NULL : c->url;
+    json_t *refusal = c->url ? over_url_refuse_verb(c->verb) : NULL;
+    if (refusal) {
+        return finish(c, refusal);
+    }
     const bool lacks_password = span_equal(mgmt_usage_arg(c->op->usage, command_args_count(c)), span_str("PASSWORD"));
     json_t *answer = lacks_password ? read_password(c) : NULL;
-    struct buf error = {0};
     if (!answer && !mgmt_parse_usage(c->op, c->request, &error)) {
         return fail_usage(c, &error);
     }
@@ -301,10 +321,7 @@ static int run_verb(struct command *c, char **argv)
     if (strcmp(c->verb, "migrate") == 0) {
         answer = execute_migrate(argv);
     }
-    answer = answer ? answer : run_on_node(c);
-    const int exit_code = print_answer(c, answer);
-    json_decref(answer);
-    return exit_code;
+    return finish(c, answer ? answer : run_on_node(c));
 }
 
 static int run(struct command *c, char **argv)

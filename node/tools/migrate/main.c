@@ -187,7 +187,8 @@ int main(int argc, char **argv)
     if (is_parsed && c.wants_help) {
         return print_help(&c);
     }
-    if (!is_parsed || !c.op || strcmp(c.verb, "migrate") != 0 || !mgmt_parse_usage(c.op, c.request, &error)) {
+    if (!is_parsed || !c.op || c.url || strcmp(c.verb, "migrate") != 0 ||
+        !mgmt_parse_usage(c.op, c.request, &error)) {
         c.verb = "migrate";
         answer = cli_error(EXIT_USAGE, "run this program as 'warrenctl migrate --from URL'");
     } else if (c.output_file && !freopen(c.output_file, "w", stdout)) {

@@ -33,6 +33,13 @@ static void add_port(json_t *contacts, const struct node_config *config, const c
 json_t *contacts_of_target(const struct target *t, bool has_answered)
 {
     json_t *contacts = json_array();
+    if (t->command->url) {
+        for (size_t i = 0; i < t->site.hosts_count; i++) {
+            const size_t host = (t->url_client.host + i) % t->site.hosts_count;
+            json_array_append_new(contacts, json_pack("{s:i}", "host", (int)host));
+        }
+        return contacts;
+    }
     if (has_answered && t->is_local && t->socket) {
         add(contacts,
             json_pack("{s:s, s:b}", "socket", t->socket, "is_found", json_array_size(t->own_nodes) > 0));
@@ -56,6 +63,9 @@ json_t *contacts_of_target(const struct target *t, bool has_answered)
 // Sockets come first, since they need no secret. One on another host just cannot be opened.
 void contacts_learn(json_t *contacts, const struct node_config *config, const json_t *summary)
 {
+    if (json_object_get(json_array_get(contacts, 0), "host")) {
+        return;
+    }
     const json_t *nodes = json_object_get(summary, "nodes");
     for (size_t i = 0; i < json_array_size(nodes); i++) {
         const char *path = text_at(json_object_get(json_array_get(nodes, i), "report"), "control_socket");

@@ -33,6 +33,8 @@ struct lane {
     json_t *wanted;   // The view's question, or NULL.
     int fd;           // Of the request that is under way, or -1.
     bool is_cut;      // The running fetch was cut short, so its result means nothing.
+    struct url_client url_client;
+    bool is_asking_url;
 };
 
 struct gatherer {
@@ -45,6 +47,7 @@ struct gatherer {
     uint64_t states_at_ms;  // When they changed; 0 if they never have.
     struct top_knowledge knowledge;
     bool has_news;
+    json_t *refusal;  // The answer that has refused the login, or NULL. Nothing is asked after it.
     struct lane lanes[TOP_PARTS];
 };
 
@@ -98,9 +101,45 @@ static json_t *ask_contact(void *ctx, json_t *request, uint64_t timeout_ms)
     return answer;
 }
 
+// Borrows the answer, and gives it back.
+static json_t *note_refusal(struct gatherer *g, json_t *answer)
+{
+    if (flag_at(answer, "is_login_refused") && !g->refusal) {
+        g->refusal = json_deep_copy(answer);
+    }
+    return answer;
+}
+
+static json_t *ask_url(void *ctx, json_t *request, uint64_t timeout_ms)
+{
+    struct lane *l = ctx;
+    struct gatherer *g = l->gatherer;
+    if (g->refusal) {
+        return json_deep_copy(g->refusal);
+    }
+    if (g->target->name) {
+        json_object_set_new(request, "node", json_string(g->target->name));
+    }
+    l->url_client.host = count_or(l->contact, "host", 0);
+    l->url_client.shared_is_cut = l->is_cut;
+    l->is_asking_url = true;
+    struct buf why = {0};
+    json_t *answer = NULL;
+    pthread_mutex_unlock(&g->mutex);
+    const enum rc rc = url_client_ask(&l->url_client, request, client_now_ms() + timeout_ms, &answer, &why);
+    pthread_mutex_lock(&g->mutex);
+    l->is_asking_url = false;
+    if (rc != RC_OK) {
+        answer = cli_error(EXIT_UNAVAILABLE, "%.*s", SPAN_TEXT(buf_span(&why)));
+    }
+    buf_deinit(&why);
+    return note_refusal(g, answer);
+}
+
 static json_t *fetch_for(struct lane *l, const json_t *question, uint64_t timeout_ms, json_t **failure)
 {
-    const struct fetcher f = {l->gatherer->target->command, timeout_ms, ask_contact, l};
+    const struct command *c = l->gatherer->target->command;
+    const struct fetcher f = {c, timeout_ms, c->url ? ask_url : ask_contact, l};
     return l->contact ? fetch_part(&f, l->part, question, failure) : NULL;
 }
 
@@ -136,6 +175,8 @@ static void accept_summary(struct gatherer *g, json_t *contact, json_t *summary)
         if (g->lanes[i].fd >= 0) {
             g->lanes[i].is_cut = true;
             shutdown(g->lanes[i].fd, SHUT_RDWR);
+        } else if (g->lanes[i].is_asking_url) {
+            g->lanes[i].is_cut = g->lanes[i].url_client.shared_is_cut = true;
         }
     }
     replace(&g->contact, json_incref(contact));
@@ -160,8 +201,8 @@ static bool renew_summary(struct gatherer *g)
     for (size_t i = 0; i < count; i++) {
         replace(&l->contact, json_incref(json_array_get(g->contacts, (first + i) % count)));
         json_t *failure = NULL, *summary = fetch_for(l, NULL, timeout_ms, &failure);
-        if (summary &&
-            (!g->cluster_id || json_equal(g->cluster_id, json_object_get(summary, "cluster_id")))) {
+        const json_t *id = json_object_get(summary, "cluster_id");  // A restricted summary has none.
+        if (summary && (!g->cluster_id || !id || json_equal(g->cluster_id, id))) {
             accept_summary(g, l->contact, summary);
             json_decref(first_failure);
             return true;
@@ -254,6 +295,7 @@ static bool get_first_summary(struct gatherer *g, struct target *t, uint64_t tim
     const struct fetcher f = {t->command, timeout_ms, ask_target, t};
     json_t *summary = fetch_part(&f, PART_SUMMARY, NULL, failure);
     if (!summary) {
+        note_refusal(g, *failure);
         return renew_summary(g);
     }
     replace(&g->contacts, contacts_of_target(t, true));
@@ -271,16 +313,19 @@ struct gatherer *gather_create(struct target *t, uint64_t interval_ms, json_t **
     *g = (struct gatherer){.target = t, .interval_ms = interval_ms, .mutex = PTHREAD_MUTEX_INITIALIZER};
     for (enum top_part part = 0; part < TOP_PARTS; part++) {
         g->lanes[part] = (struct lane){.gatherer = g, .part = part, .fd = -1};
+        g->lanes[part].url_client = (struct url_client){
+            .site = &t->site, .connections = t->url_client.connections, .keeps_to_host = true};
     }
     // The target gets the whole timeout only when nobody else has answered.
     g->contacts = contacts_of_target(t, false);
     pthread_mutex_lock(&g->mutex);
     bool has_summary = json_array_size(g->contacts) > 0 && get_first_summary(g, t, SUMMARY_MS, failure);
-    if (!has_summary) {
+    if (!has_summary && !g->refusal) {
         has_summary = get_first_summary(g, t, command_timeout_ms(t->command), failure);
     }
     pthread_mutex_unlock(&g->mutex);
     if (!has_summary) {
+        replace(failure, json_incref(g->refusal ? g->refusal : *failure));
         gather_destroy(g);
         return NULL;
     }
@@ -294,6 +339,7 @@ void gather_destroy(struct gatherer *g)
         json_decref(g->lanes[i].contact);
         json_decref(g->lanes[i].wanted);
     }
+    json_decref(g->refusal);
     release(&g->knowledge);
     json_decref(g->contacts);
     json_decref(g->cluster_id);
@@ -328,6 +374,8 @@ bool gather_start(struct gatherer *g)
     pthread_sigmask(SIG_BLOCK, &blocked, &before);
     bool is_started = true;
     for (size_t i = 0; is_started && i < TOP_PARTS; i++) {
+        // Until now the lanes have taken turns on the target's connections.
+        g->lanes[i].url_client.connections = g->target->command->url ? url_connections_create() : NULL;
         pthread_t thread;
         is_started = thread_start(&thread, run_lane, &g->lanes[i]) == RC_OK;
     }
@@ -359,6 +407,14 @@ bool gather_read(struct gatherer *g, struct top_knowledge *k)
     g->has_news = false;
     pthread_mutex_unlock(&g->mutex);
     return has_news;
+}
+
+json_t *gather_refusal(struct gatherer *g)
+{
+    pthread_mutex_lock(&g->mutex);
+    json_t *refusal = json_deep_copy(g->refusal);
+    pthread_mutex_unlock(&g->mutex);
+    return refusal;
 }
 
 void gather_release(struct gatherer *g, struct top_knowledge *k)

@@ -20,4 +20,6 @@ MUST_USE bool gather_start(struct gatherer *g);
 void gather_follow(struct gatherer *g, const struct top_view *v);
 // Replaces the content of `k`, which begins zeroed. Returns whether an answer has come since the last call.
 bool gather_read(struct gatherer *g, struct top_knowledge *k);
+// Gives the answer with which a node has refused the login of --url, or NULL.
+json_t *gather_refusal(struct gatherer *g);
 void gather_release(struct gatherer *g, struct top_knowledge *k);

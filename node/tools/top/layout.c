@@ -25,6 +25,12 @@ static const json_t *current(const struct top_knowledge *k, const json_t *node)
     return k->parts[PART_SUMMARY].error ? NULL : node;
 }
 
+// The user lacks the monitoring tag, so the summary has no nodes.
+static bool is_restricted(const struct top_knowledge *k)
+{
+    return flag_at(k->parts[PART_SUMMARY].value, "is_restricted");
+}
+
 static uint32_t share_of(const struct top_view *v, uint32_t share)
 {
     return v->height == 0 ? UNLIMITED : max_u32(v->height / share, 2);
@@ -36,6 +42,9 @@ static void put_title(struct screen *s, const struct top_knowledge *k)
     struct buf left = {0}, right = {0};
     if (k->parts[PART_SUMMARY].error) {
         buf_printf(&left, "No contact with cluster %s", text_at(summary, "cluster_name"));
+    } else if (is_restricted(k)) {
+        buf_printf(&left, "Your vhosts in cluster %s", text_at(summary, "cluster_name"));
+        buf_printf(&right, "  seen from %s", text_at(summary, "node"));
     } else {
         buf_printf(&left, "%zu of %zu nodes up in cluster %s", trouble_count_answering(summary),
                    json_array_size(nodes_of(k)), text_at(summary, "cluster_name"));
@@ -67,7 +76,12 @@ static void put_trouble_line(struct screen *s, const json_t *line, uint32_t line
 static void put_all_clear(struct screen *s, const struct top_knowledge *k)
 {
     const json_t *notes = trouble_findings(k);
-    if (!notes) {
+    if (is_restricted(k)) {
+        const char *text = !notes                       ? "doctor is examining your vhosts."
+                           : json_array_size(notes) > 0 ? "doctor has only notes on your vhosts."
+                                                        : "doctor finds no problem in your vhosts.";
+        put_labelled(s, notes ? STYLE_GOOD : STYLE_FAINT, notes ? "OK" : "...", span_str(text), 1);
+    } else if (!notes) {
         put_labelled(s, STYLE_FAINT, "...", span_str("All nodes are up. doctor is examining the cluster."),
                      1);
     } else if (json_array_size(notes) > 0) {
@@ -195,6 +209,11 @@ static void put_nodes(struct screen *s, const struct top_knowledge *k, uint32_t 
 
 static double cluster_rate(const struct top_knowledge *k, const char *details)
 {
+    const struct top_answer *queues = &k->parts[PART_QUEUES];
+    const json_t *overview = queues->error ? NULL : current(k, json_object_get(queues->value, "overview"));
+    if (is_restricted(k) && overview) {
+        return layout_rate(overview, details);
+    }
     double sum = FIGURE_UNKNOWN;
     for (size_t i = 0; i < json_array_size(nodes_of(k)); i++) {
         const json_t *node = current(k, json_array_get(nodes_of(k), i));
@@ -239,7 +258,14 @@ static void put_cluster(struct screen *s, const struct top_knowledge *k, struct 
 {
     put_trouble(s, k, share_of(v, TROUBLE_SHARE));
     screen_end_line(s);
-    put_nodes(s, k, share_of(v, NODES_SHARE));
+    if (is_restricted(k)) {
+        put_labelled(s, STYLE_FAINT, "LEFT OUT",
+                     span_str("The nodes and their trouble, and the vhosts in which you have no permissions. "
+                              "Those need the tag monitoring."),
+                     2);
+    } else {
+        put_nodes(s, k, share_of(v, NODES_SHARE));
+    }
     screen_end_line(s);
     put_totals(s, k);
     screen_end_line(s);

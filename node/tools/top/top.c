@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/tools/top/top.h"
 #include "node/mgmt/parse.h"
+#include "node/tools/ctl/print.h"
 #include "node/tools/ctl/progress_line.h"
 #include "node/tools/text/text_width.h"
 #include "node/tools/top/gather.h"
@@ -64,12 +65,14 @@ static json_t *print_once(struct gatherer *g, struct top_view *v)
     return answer;
 }
 
-static void show_until_ended(struct gatherer *g, struct top_view *v)
+// Gives the answer that has refused the login, or NULL if the user has ended it.
+static json_t *show_until_ended(struct gatherer *g, struct top_view *v)
 {
     struct top_knowledge k = {0};
     uint64_t drawn_at_ms = 0;
     enum terminal_event event = TERMINAL_RESIZED;
-    while (event != TERMINAL_ENDED) {
+    json_t *refusal = NULL;
+    while (event != TERMINAL_ENDED && !(refusal = gather_refusal(g))) {
         if (gather_read(g, &k) || event != TERMINAL_IDLE || k.now_ms >= drawn_at_ms + REDRAW_MS) {
             struct screen screen;
             terminal_size(&v->width, &v->height);
@@ -86,21 +89,18 @@ static void show_until_ended(struct gatherer *g, struct top_view *v)
         }
     }
     gather_release(g, &k);
+    return refusal;
 }
 
 // A thread may be waiting for a frozen node or a name server, and the user should not wait with it. So the
 // process ends here, without freeing what the threads use.
-static _Noreturn void run_on_terminal(struct gatherer *g, struct top_view *v)
+static _Noreturn void run_on_terminal(const struct command *c, struct gatherer *g, struct top_view *v)
 {
-    const bool is_started = gather_start(g);
-    if (is_started) {
-        show_until_ended(g, v);
-    }
+    json_t *failure = gather_start(g)
+                          ? show_until_ended(g, v)
+                          : cli_error(EXIT_UNAVAILABLE, "cannot start a thread. --once needs none.");
     terminal_close();
-    if (!is_started) {
-        fprintf(stderr, "Error: cannot start a thread. --once needs none.\n");
-    }
-    _exit(is_started ? EXIT_OK : EXIT_UNAVAILABLE);
+    _exit(failure ? print_answer(c, failure) : EXIT_OK);
 }
 
 json_t *top_run(struct target *t)
@@ -120,7 +120,7 @@ json_t *top_run(struct target *t)
         return answer;
     }
     if (!command_has_flag(t->command, "once") && terminal_open()) {
-        run_on_terminal(g, &view);
+        run_on_terminal(t->command, g, &view);
     }
     answer = print_once(g, &view);
     gather_destroy(g);

@@ -244,7 +244,7 @@ json_t *trouble_list(const struct top_knowledge *k, bool with_all)
                          json_string_value(k->parts[PART_SUMMARY].error)));
         return list;
     }
-    if (!flag_at(summary, "has_majority")) {
+    if (!flag_at(summary, "has_majority") && !flag_at(summary, "is_restricted")) {
         add(list, STYLE_CRITICAL, "no_majority", NULL,
             json_sprintf("%s reaches no majority of the cluster.", text_at(summary, "node")));
     }

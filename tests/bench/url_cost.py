@@ -1,0 +1,49 @@
+#!/usr/bin/python3
+"""Measures how much longer a command takes over --url, with TLS on loopback, than over the command socket."""
+import argparse
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+import sandbox  # noqa: E402
+from certificates import Identity  # noqa: E402
+from over_url import CTL, environment  # noqa: E402
+from warren import Cluster  # noqa: E402
+
+COMMANDS = ["list_queues", "publish orders body", "top --once"]
+
+
+def time_ms(words: list[str]) -> float:
+    variables = environment(WARREN_PASSWORD="guest")
+    began = time.perf_counter()
+    subprocess.run([CTL, *words], check=True, stdout=subprocess.DEVNULL, env=variables)
+    return (time.perf_counter() - began) * 1000
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--runs", type=int, default=100)
+    options = parser.parse_args()
+    box = sandbox.take()
+    port = box.spare_port()
+    with tempfile.TemporaryDirectory() as directory:
+        authority = Identity(directory, "ca")
+        conf = (f"management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = {port}\n"
+                + authority.issue("node").options("management.ssl"))
+        with Cluster(1, conf, box=box) as cluster:
+            cluster.declare("n1", "orders")
+            ways = [["--socket", f"{cluster.root}/n1/control.sock"],
+                    ["--url", f"https://guest@localhost:{port}", "--cacert", authority.cert]]
+            for command in COMMANDS:
+                pairs = [[time_ms(way + command.split()) for way in ways] for _ in range(options.runs)]
+                socket, url = (statistics.median(times) for times in zip(*pairs))
+                longer = statistics.median(second - first for first, second in pairs)
+                print(f"{command}: socket {socket:.1f} ms, --url {url:.1f} ms, difference {longer:.1f} ms")
+
+
+if __name__ == "__main__":
+    main()
