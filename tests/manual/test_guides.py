@@ -94,6 +94,13 @@ def follow_with_other_sites(guide, cluster, directory):
         follow(guide, cluster, adapt, directory)
 
 
+def follow_with_a_login(guide, cluster, directory):
+    """As the administrator whom operating/security.md has added."""
+    login = ("unset WARREN_CONTROL_SOCKET; export WARREN_URL=https://admin@host1:15671 "
+             "WARREN_CACERT=/etc/warren/tls/ca.pem WARREN_PASSWORD='a long random password'\n")
+    follow(guide, cluster, lambda text: on_this_machine(cluster, directory, login + text), directory)
+
+
 def test_each_guide_for_operators_works_after_the_one_before(tmp_path):
     table = Path(sandbox.TOP, "README.md").read_text().partition("## Manual")[2]
     in_order = list(dict.fromkeys(re.findall(r"operating/[\w-]+\.md", table)))
@@ -102,6 +109,8 @@ def test_each_guide_for_operators_works_after_the_one_before(tmp_path):
         for guide in in_order:
             if guide == "operating/standby.md":
                 follow_with_other_sites(guide, cluster, tmp_path)
+            elif guide in ("operating/queues.md", "operating/messages.md"):
+                follow_with_a_login(guide, cluster, tmp_path)
             else:
                 follow(guide, cluster, functools.partial(on_this_machine, cluster, tmp_path), tmp_path)
 
