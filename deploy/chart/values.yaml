@@ -13,7 +13,7 @@ config:
   # Without the size hint, a first pod that has lost its volume would form a second cluster.
   extraConfiguration: |
     cluster_formation.target_cluster_size_hint = 3
-    default_queue_type = quorum
+    warren.default_engine = raft
 resources:
   requests: {cpu: "1", memory: 512Mi}
   limits: {memory: 512Mi}

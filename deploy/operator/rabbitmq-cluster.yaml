@@ -18,4 +18,4 @@ spec:
       - rabbitmq_stream
       - rabbitmq_shovel
     additionalConfig: |
-      default_queue_type = quorum
+      warren.default_engine = raft

@@ -75,7 +75,9 @@ struct queue {
     bool is_doomed : 1;                 // This worker is deleting it (queue_reaper.c),
     bool has_met_conditions : 1;        // because it has deleted itself as empty or unused.
     bool awaits_record : 1;             // It gets new settings once a reset has told its record.
-    bool has_founders;                  // Nodes of the founding members are not those of pub.target: they stand behind it.
+    bool has_founders : 1;              // Nodes of the founding members are not those of pub.target: they stand behind it.
+    enum queue_engine default_engine : 4;  // These two are as in its record.
+    uint8_t default_size : 4;
     struct change *change;              // Its members are not as they should be and this worker leads it
                                         // (membership.c); else NULL.
     struct telling *telling;            // Its replica here is lost, and the record does not say so yet; else NULL

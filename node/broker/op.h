@@ -24,7 +24,8 @@ struct op {
     struct grants_wait access;
     void (*check_again)(struct op *op);  // After a back end has answered about a permission. NULL: `again`.
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal, to_queue, is_unbind;
-    bool is_above_limit, is_spread, is_imported, ignores_owner, is_shown_durable;
+    bool is_above_limit, is_spread, is_imported, ignores_owner, is_shown_durable, is_type_implied;
+    enum queue_engine default_engine;
     int64_t restored_at_ms;
     uint64_t copy_of;
     struct span previous, expected;  // Sets of arguments, as in queue_update.h.

@@ -6,6 +6,7 @@
 #include "node/broker/placement/membership.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/base/slab.h"
 #include "node/broker/placement/engine_change.h"
 #include "node/broker/held_replicas.h"
@@ -88,6 +89,9 @@ static void settings_with_rules(const struct queue *q, struct queue_settings *ou
     vhost_queue_settings(q->vhost, q->pub.type, q->pub.name, q->pub.arguments, out, rules);
     out->metadata_version += queue_update_count(q);
     out->is_auto_delete = q->pub.is_auto_delete;
+    if (out->engine == QUEUE_ENGINE_DEFAULT) {
+        out->engine = q->default_engine & 0xf;
+    }
     if (out->rules && !q->pub.is_durable) {
         rules->keep_for_ms = rules->keep_max_bytes = 0;
         out->rules = queue_rules_are_set(rules) ? rules : NULL;
@@ -301,6 +305,8 @@ static void decode_members(const Warren__QueueRecord *r, uint64_t group, struct 
     assert(is_read);
     t->engine = engine.engine;
     q->pub.is_changing_engine = engine_state_is_changing(&engine);
+    q->default_engine = engine_record_default(r);
+    q->default_size = min_u32(r->default_size, LIMIT_VOTERS) & 0xf;
     t->is_damaged = false;
     if (r->n_members == 0) {
         t->members_count = q->founders_count;

@@ -29,6 +29,13 @@ void draft_drop(struct draft *d, uint32_t at)
     memmove(&d->members[at], &d->members[at + 1], (d->count - at) * sizeof(d->members[0]));
 }
 
+void draft_note_removal(struct draft *d, uint32_t node_id)
+{
+    if (node_id != d->plan.move.from) {
+        d->plan.default_size = 0;
+    }
+}
+
 void draft_announce(struct draft *d, uint32_t at, uint32_t node_id, bool is_non_voter)
 {
     assert(at < LIMIT_VOTERS && at <= d->count);

@@ -15,6 +15,8 @@ struct draft {
 
 void draft_init(struct draft *d, const struct queue *q);
 void draft_drop(struct draft *d, uint32_t at);
+// The member on that node has been removed. Unless the planner asked for that, the queue does not grow back.
+void draft_note_removal(struct draft *d, uint32_t node_id);
 // Puts a new member at `at`, which is the end of the list or the place of one that is gone.
 void draft_announce(struct draft *d, uint32_t at, uint32_t node_id, bool is_non_voter);
 // The caller frees the command.

@@ -12,9 +12,11 @@
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/policies/mirrors.h"
 #include "node/broker/placement/placement_tag.h"
+#include "node/broker/placement/repair.h"
 #include "node/broker/record.h"
 #include "node/broker/true_counts.h"
 #include "node/broker/placement/engine_change.h"
+#include "node/broker/queue_defaults.h"
 #include "node/broker/queue_update.h"
 #include "node/broker/vhost_state.h"
 #include "node/queue/policy/policy_update.h"
@@ -39,6 +41,26 @@ static bool is_temporary(const struct op *op)
 static bool is_from_elsewhere(const struct op *op)
 {
     return op->restored_at_ms != 0 || op->copy_of != 0;
+}
+
+static bool names_type(const struct op *op)
+{
+    struct span name;
+    enum queue_type type;
+    return op->default_engine != QUEUE_ENGINE_DEFAULT ||
+           (!op->is_type_implied && table_find_string(op->arguments, "x-queue-type", &name) &&
+            queue_type_parse(name, &type));
+}
+
+// For the record of a new queue (queue_defaults.h). A standby whose level is too low for the engine goes on
+// copying without it, as one of the previous release does.
+static enum queue_engine default_engine_of(const struct op *op, enum queue_type type)
+{
+    const enum queue_engine engine = names_type(op) ? op->default_engine : broker_default_engine(op->broker);
+    return op->is_durable && engine == queue_type_traits(type)->other_engine &&
+                   feature_is_enabled(FEATURE_DEFAULT_ENGINE, broker_level(op->broker))
+               ? engine
+               : QUEUE_ENGINE_DEFAULT;
 }
 
 // ---- checks ---------------------------------------------------------------------------------------------
@@ -66,7 +88,7 @@ static bool resolve_type(struct op *op, enum queue_type *out)
     }
     const char *of_vhost = op_vhost(op)->default_queue_type;
     const bool has_default = (of_vhost && queue_type_parse(span_str(of_vhost), out)) ||
-                             queue_type_parse(span_str(op->broker->config.default_queue_type), out);
+                             queue_type_parse(span_str(broker_queue_type(op->broker)), out);
     if (!has_default || (is_temporary(op) && !queue_type_traits(*out)->can_be_temporary)) {
         *out = queue_type_fallback();
     }
@@ -339,6 +361,9 @@ static bool check_equivalent(struct op *op, const struct queue *q)
     }
     const bool is_relaxed = op->broker->config.is_redeclare_relaxed && type == queue_type_fallback() &&
                             queue_type_traits(q->pub.type)->has_relaxed_redeclare;
+    if (type != q->pub.type && !names_type(op)) {
+        type = broker_queue_implied_type(&q->pub, type);
+    }
     if (!is_relaxed && (!is_same_flag(op, "durable", op->is_durable, q->pub.is_durable) ||
                         !is_same_flag(op, "auto_delete", op->is_auto_delete, q->pub.is_auto_delete))) {
         return false;
@@ -480,6 +505,21 @@ static void submit_record(struct op *op, Warren__QueueRecord *r, const struct qu
     op_submit(op, &c);
 }
 
+static bool check_sync_fits(struct op *op, enum queue_engine default_engine)
+{
+    struct span sync;
+    if (default_engine == QUEUE_ENGINE_DEFAULT || names_type(op) ||
+        !table_find_string(op->arguments, "x-" POLICY_SYNC, &sync) ||
+        !span_equal(sync, span_str("interval"))) {
+        return true;
+    }
+    op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
+              "invalid arg 'x-" POLICY_SYNC "' for queue '%.*s' in vhost '%s': 'interval' needs a queue that is not "
+              "replicated, so also set x-queue-type to classic",
+              SPAN_ARGS(op->name), op->vhost);
+    return false;
+}
+
 static void create(struct op *op, enum queue_type type, const struct queue *ended)
 {
     struct broker *b = op->broker;
@@ -487,6 +527,16 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     vhost_queue_settings(op_vhost(op), type, op->name, op->arguments, &settings, NULL);
     uint32_t nodes[LIMIT_VOTERS];
     Warren__QueueRecord r = WARREN__QUEUE_RECORD__INIT;
+    const enum queue_engine default_engine = default_engine_of(op, type);
+    if (default_engine != QUEUE_ENGINE_DEFAULT) {
+        r.default_engine = record_text(queue_engine_name(default_engine));
+    }
+    if (settings.engine == QUEUE_ENGINE_DEFAULT) {
+        settings.engine = default_engine & 0xf;
+        if (!check_sync_fits(op, default_engine)) {
+            return;
+        }
+    }
     const struct engine_state state = {.engine = engine_wanted(type, op->is_durable, &settings)};
     Warren__QueueEngine engine = WARREN__QUEUE_ENGINE__INIT;
     engine_record_fill(&state, &engine);
@@ -503,6 +553,7 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
                 "Cannot declare queue '%.*s': this node does not know its cluster yet", SPAN_ARGS(op->name));
         return;
     }
+    r.default_size = queue_size_to_reach(b, type, &settings, (uint32_t)r.n_member_nodes);
     r.type = (char *)(uintptr_t)queue_type_name(type);
     r.durable = op->is_durable;
     r.shown_durable = op->is_shown_durable;
@@ -566,12 +617,24 @@ static void declare_again(struct op *op)
     }
 }
 
+static void copy_arguments(struct op *op, struct span arguments)
+{
+    static const char *const without[] = {IMPLIED_TYPE_KEY};
+    struct buf others = {0};
+    if (table_find_bool(arguments, IMPLIED_TYPE_KEY, &op->is_type_implied)) {
+        table_put_sorted(&others, arguments, without, 1);
+        arguments = buf_span(&others);
+    }
+    op->arguments = op_copy(op, arguments);
+    buf_deinit(&others);
+}
+
 void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                           const struct broker_queue_declare *d, broker_done_fn *done, void *ctx)
 {
     struct op *op = op_create_for(b, v, user, done, ctx);
     op->name = op_copy_name(op, d->name);
-    op->arguments = op_copy(op, d->arguments);
+    copy_arguments(op, d->arguments);
     op->is_passive = d->is_passive;
     op->is_durable = d->is_durable && !d->is_exclusive;
     op->is_exclusive = d->is_exclusive;
@@ -581,6 +644,8 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broke
     op->is_above_limit = d->is_above_limit;
     op->is_spread = d->is_spread;
     op->is_imported = d->is_imported;
+    op->is_type_implied |= d->is_type_implied;
+    op->default_engine = d->default_engine;
     op->ignores_owner = d->ignores_owner;
     op->restored_at_ms = d->restored_at_ms;
     op->copy_of = d->copy_of;

@@ -3,9 +3,10 @@
 //
 // The projection keeps only what it understands. If a record has unknown fields or names an engine, its
 // bytes are also kept in broker.foreign_records, and a rewrite copies those fields from there.
-// The same goes for a record with a restored_at_ms.
+// The same goes for a record with a restored_at_ms. Most queues of a cluster are on their default_engine with
+// their founding members, and those need no such copy.
 #include "node/base/mem.h"
-#include "node/broker/queue_parts.h"
+#include "node/broker/placement/engine_change.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
 
@@ -18,6 +19,13 @@ static bool has_unknown_fields(const Warren__QueueRecord *r)
         has = has || r->members[i]->base.n_unknown_fields > 0;
     }
     return has;
+}
+
+static bool has_engine_to_keep(const Warren__QueueRecord *r)
+{
+    const Warren__QueueEngine *e = r->engine;
+    return e && (strcmp(e->name, r->default_engine) != 0 || r->n_members > 0 || e->destination_node != 0 ||
+                 e->leaving_node != 0 || e->is_shrinking || e->base.n_unknown_fields > 0);
 }
 
 void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueRecord *r, struct span payload)
@@ -33,7 +41,7 @@ void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueReco
         buf_deinit(kept);
         free(kept);
     }
-    if (r && (r->engine || r->restored_at_ms != 0 || has_unknown_fields(r))) {
+    if (r && (has_engine_to_keep(r) || r->restored_at_ms != 0 || has_unknown_fields(r))) {
         kept = mem_zalloc(sizeof(*kept));
         buf_bytes(kept, payload.ptr + 8, payload.len - 8);
         map_put(&b->foreign_records, group, kept);
@@ -97,6 +105,13 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
     r.incarnation = origin.incarnation;
     r.owner = origin.owner;
     r.copy_of = broker_queue_copy_of(&q->pub);
+    Warren__QueueEngine engine = WARREN__QUEUE_ENGINE__INIT;
+    if (q->default_engine != QUEUE_ENGINE_DEFAULT) {
+        engine_record_fill(&(struct engine_state){.engine = q->default_engine}, &engine);
+        r.default_engine = engine.name;
+        // A kept record replaces this. A queue that a policy has held on solo from the start names no engine.
+        r.engine = queue_engine_of(q->pub.target) == q->default_engine ? &engine : NULL;
+    }
     Warren__QueueUpdate update;
     r.update = queue_update_fields(q, &update) ? &update : NULL;
     const struct queue_plan present = queue_plan_of(q);

@@ -45,6 +45,10 @@ struct broker_queue_declare {
     bool is_above_limit;   // The vhost's max-queues does not apply.
     bool is_imported;      // It comes from definitions, so its replicas need not include this node.
     bool is_spread;        // Such queues take turns among the nodes, unless they are replicated.
+    bool is_type_implied;  // The user named no type, and the caller has chosen the x-queue-type for them.
+    // A queue that has existed elsewhere brings its own (queue_defaults.h), or its type's if it had none.
+    // With QUEUE_ENGINE_DEFAULT, warren.default_engine decides.
+    enum queue_engine default_engine;
     // Unless 0, it comes from a backup at this time of the wall clock, and may use deprecated features.
     int64_t restored_at_ms;
     uint64_t copy_of;  // See broker_queue_copy_of.

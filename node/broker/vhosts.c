@@ -4,6 +4,7 @@
 #include "node/broker/link_records.h"
 #include "node/broker/placement/membership.h"
 #include "node/broker/policies/compatibility_parts.h"
+#include "node/broker/queue_defaults.h"
 #include "node/broker/rules_internal.h"
 #include "node/broker/vhost_state.h"
 #include <stdlib.h>
@@ -114,7 +115,8 @@ const struct broker_vhost_info *broker_vhost_info(const struct broker_vhost *v)
 
 const char *broker_queue_type(const struct broker *b)
 {
-    return b->config.default_queue_type;
+    const bool stands_in = broker_default_engine_waits(b) && !b->config.is_queue_type_set;
+    return stands_in ? queue_type_name(broker_replicated_type()) : b->config.default_queue_type;
 }
 
 const char *broker_vhost_queue_type(const struct broker_vhost *v)

@@ -190,6 +190,7 @@ struct node_config {
 
     // Queues
     char *default_queue_type;
+    bool is_default_engine_raft;
     int compatibility;  // enum config_compatibility
     struct {                       // Keys that only RabbitMQ 3 has.
         char *amqp10_user;         // NULL if it is not set. "none" rules out anonymous AMQP 1.0 clients.

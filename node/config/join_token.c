@@ -5,9 +5,11 @@
 //     u16 length of all these bytes | str8 secret | str8 cluster name | u8 number of nodes |
 //     for each node: str8 name, str8 address (empty if it is the usual one) | u32 CRC32C of all before
 //
-// A token that gives up a disk begins with JOIN_TOKEN_DISK_PREFIX, and has this before its checksum:
+// A token that gives up a disk, or whose cluster has other defaults for queues than `warren init` sets,
+// begins with JOIN_TOKEN_LONG_PREFIX, and has this before its checksum:
 //
-//     str8 name of the disk's node | u64 the disk
+//     u64 the disk, or 0 | unless 0: str8 name of its node | str8 default queue type | u8 1 for the engine
+//     solo
 //
 // What a token says goes into a configuration file, so decoding checks it as strictly as a command line.
 #include "node/config/join_token.h"
@@ -24,7 +26,7 @@
 
 enum { DIGIT_BITS = 5, DIGIT_MASK = (1 << DIGIT_BITS) - 1, BYTE_BITS = 8 };
 
-static_assert(sizeof(JOIN_TOKEN_PREFIX) == sizeof(JOIN_TOKEN_DISK_PREFIX), "decoding skips either alike");
+static_assert(sizeof(JOIN_TOKEN_PREFIX) == sizeof(JOIN_TOKEN_LONG_PREFIX), "decoding skips either alike");
 
 static const char alphabet[] = "abcdefghijklmnopqrstuvwxyz234567";
 
@@ -173,6 +175,13 @@ bool join_token_set_cluster(struct join_token *t, struct span name, struct span 
     return true;
 }
 
+void join_token_set_defaults(struct join_token *t, const char *queue_type, bool is_default_engine_raft)
+{
+    const bool is_other = queue_type && strcmp(queue_type, "classic") != 0;
+    snprintf(t->queue_type, sizeof(t->queue_type), "%s", is_other ? queue_type : "");
+    t->is_default_engine_solo = !is_default_engine_raft;
+}
+
 // ---- The text ----
 
 static void put_base32(struct span bytes, struct buf *out)
@@ -219,14 +228,19 @@ void join_token_encode(const struct join_token *t, struct buf *out)
         buf_str8(&body, span_str(node->name));
         buf_str8(&body, span_str(join_token_node_has_usual_address(node) ? "" : node->address));
     }
-    if (t->given_up_disk != 0) {
-        buf_str8(&body, span_str(t->replaced_node));
+    const bool is_long = t->given_up_disk != 0 || t->queue_type[0] || t->is_default_engine_solo;
+    if (is_long) {
         buf_u64(&body, t->given_up_disk);
+        if (t->given_up_disk != 0) {
+            buf_str8(&body, span_str(t->replaced_node));
+        }
+        buf_str8(&body, span_str(t->queue_type));
+        buf_u8(&body, t->is_default_engine_solo);
     }
     buf_u16(&bytes, (uint16_t)(sizeof(uint16_t) + body.len + sizeof(uint32_t)));
     buf_span_bytes(&bytes, buf_span(&body));
     buf_u32(&bytes, crc32c(0, bytes.ptr, bytes.len));
-    buf_printf(out, "%s", t->given_up_disk != 0 ? JOIN_TOKEN_DISK_PREFIX : JOIN_TOKEN_PREFIX);
+    buf_printf(out, "%s", is_long ? JOIN_TOKEN_LONG_PREFIX : JOIN_TOKEN_PREFIX);
     put_base32(buf_span(&bytes), out);
     buf_deinit(&body);
     buf_deinit(&bytes);
@@ -257,6 +271,19 @@ static bool read_node(struct reader *r, struct join_token *t, struct buf *why)
            join_token_add(t, name, span_str(node.address), why);
 }
 
+static bool read_long_part(struct reader *r, struct join_token *t)
+{
+    t->given_up_disk = reader_u64(r);
+    if (t->given_up_disk != 0 &&
+        !(copy_text(t->replaced_node, reader_str8(r)) && join_token_find(t, t->replaced_node))) {
+        return false;
+    }
+    const struct span type = reader_str8(r);
+    t->is_default_engine_solo = reader_u8(r) != 0;
+    return type.len == 0 ||
+           (copy_text(t->queue_type, type) && strspn(t->queue_type, NAME_CHARACTERS) == type.len);
+}
+
 // The checksum, and every other bit, is checked by encoding the result again.
 static bool is_sound(struct span bytes, const char *text, struct join_token *t)
 {
@@ -269,9 +296,8 @@ static bool is_sound(struct span bytes, const char *text, struct join_token *t)
     for (uint8_t i = 0; is_valid && i < count; i++) {
         is_valid = read_node(&r, t, &ignored);
     }
-    if (is_valid && span_starts_with(span_str(text), JOIN_TOKEN_DISK_PREFIX)) {
-        is_valid = copy_text(t->replaced_node, reader_str8(&r)) && join_token_find(t, t->replaced_node);
-        t->given_up_disk = reader_u64(&r);
+    if (is_valid && span_starts_with(span_str(text), JOIN_TOKEN_LONG_PREFIX)) {
+        is_valid = read_long_part(&r, t);
     }
     if (is_valid) {
         join_token_encode(t, &again);
@@ -318,7 +344,7 @@ enum rc join_token_decode(struct span pasted, struct join_token *out, struct buf
     struct buf cleaned = {0};
     clean(pasted, &cleaned);
     const char *text = (const char *)cleaned.ptr, *start = strstr(text, JOIN_TOKEN_PREFIX);
-    start = start ? start : strstr(text, JOIN_TOKEN_DISK_PREFIX);
+    start = start ? start : strstr(text, JOIN_TOKEN_LONG_PREFIX);
     enum rc rc = RC_MALFORMED;
     if (start) {
         rc = decode_from_prefix(start, out, why);

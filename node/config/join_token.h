@@ -6,7 +6,7 @@
 #include "node/base/limits.h"
 
 #define JOIN_TOKEN_PREFIX "warren1_"       // The digit is the version of the format.
-#define JOIN_TOKEN_DISK_PREFIX "warren2_"  // Of a token that gives up a disk.
+#define JOIN_TOKEN_LONG_PREFIX "warren2_"  // Of one with any of the last four fields of struct join_token.
 
 enum {
     JOIN_TOKEN_TEXT_BYTES = 256,    // Of each text, with its NUL.
@@ -26,6 +26,8 @@ struct join_token {
     uint32_t nodes_count;
     uint64_t given_up_disk;                     // For warren.give_up_lost_disk, or 0.
     char replaced_node[JOIN_TOKEN_TEXT_BYTES];  // With that, the one of `nodes` whose disk it was.
+    char queue_type[JOIN_TOKEN_TEXT_BYTES];     // The cluster's default_queue_type, or empty for classic.
+    bool is_default_engine_solo;                // The cluster does not set warren.default_engine to raft.
 };
 
 // Reads [NAME@]HOST[:PORT]. This and the next functions append the reason to `why` if they fail.
@@ -35,6 +37,8 @@ MUST_USE bool join_token_add(struct join_token *t, struct span name, struct span
 // Fails for texts that are too long, or that a configuration file cannot hold as they are.
 MUST_USE bool join_token_set_cluster(struct join_token *t, struct span name, struct span secret,
                                      struct buf *why);
+// A new host must treat a queue without a type as the others do. `queue_type` may be NULL.
+void join_token_set_defaults(struct join_token *t, const char *queue_type, bool is_default_engine_raft);
 
 const struct join_token_node *join_token_find(const struct join_token *t, const char *name);  // Or NULL.
 const char *join_token_node_host(const struct join_token_node *node);  // What follows the @.

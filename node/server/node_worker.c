@@ -296,6 +296,8 @@ void node_worker_attach(struct node_worker *w)
         .queues = w->queues,
         .host = w->host,
         .default_queue_type = n->config.default_queue_type,
+        .is_queue_type_set = node_config_is_set(&n->config, "default_queue_type"),
+        .default_engine = n->config.is_default_engine_raft ? QUEUE_ENGINE_RAFT : QUEUE_ENGINE_DEFAULT,
         .quorum_initial_size = n->config.quorum_initial_size,
         .is_redeclare_relaxed = n->config.is_redeclare_relaxed,
         .is_leader_balanced = n->config.is_leader_balanced,

@@ -5,6 +5,7 @@
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
 #include "node/base/units.h"
+#include "node/broker/queue_defaults.h"
 #include "node/broker/super_stream.h"
 #include "node/broker/vhosts.h"
 #include "node/queue/policy/policy.h"
@@ -273,6 +274,11 @@ static void note_declaration(struct session *session, struct broker_vhost *v,
     table_find_string(d->arguments, "x-queue-type", &name);
     if (d->is_durable && !d->is_exclusive && !d->is_auto_delete) {
         queue_type_parse(name, &type);
+    }
+    const struct broker_queue *q =
+        policy_has_old_timeout(type, d->arguments) ? broker_queue_find(v, d->name) : NULL;
+    if (q) {
+        type = broker_queue_implied_type(q, type);
     }
     if (policy_has_old_timeout(type, d->arguments)) {
         session_note(session, BEHAVIOUR_TIMEOUT_ARGUMENTS);

@@ -22,7 +22,7 @@
 enum { CLAIMS_BYTES_MAX = 2 << 20, SESSION_ID_BYTES = 32 };
 
 enum claim_kind { CLAIM_QUEUE, CLAIM_EXCHANGE, CLAIM_BINDING, CLAIM_ROUTE };
-enum { ONLY_CHECKED = 1, DURABLE = 2, INTERNAL = 4, TO_QUEUE = 8 };
+enum { ONLY_CHECKED = 1, DURABLE = 2, INTERNAL = 4, TO_QUEUE = 8, TYPE_IMPLIED = 16 };
 
 struct terms {
     enum claim_kind kind;
@@ -175,7 +175,7 @@ struct claim *unproven_queue(struct session *session, const struct broker_queue_
     }
     struct terms t = {.kind = CLAIM_QUEUE, .name = d->name, .flags = ONLY_CHECKED};
     if (!is_only_checked && !d->is_passive && !d->is_exclusive && !d->is_auto_delete) {
-        t.flags = d->is_durable ? DURABLE : 0;
+        t.flags = (d->is_durable ? DURABLE : 0) | (d->is_type_implied ? TYPE_IMPLIED : 0);
         t.arguments = d->arguments;
     }
     return claim_create(session, &t);
@@ -433,8 +433,10 @@ static void repeat(struct claim *c, struct broker_vhost *v)
     unlist(&c->service->unproven, c);
     c->service->unproven.repeated = c;
     if (t->kind == CLAIM_QUEUE) {
-        const struct broker_queue_declare d = {
-            .name = t->name, .is_durable = t->flags & DURABLE, .arguments = t->arguments};
+        const struct broker_queue_declare d = {.name = t->name,
+                                               .is_durable = t->flags & DURABLE,
+                                               .is_type_implied = t->flags & TYPE_IMPLIED,
+                                               .arguments = t->arguments};
         broker_queue_declare(b, v, user, &d, on_repeated, c);
     } else if (t->kind == CLAIM_EXCHANGE) {
         const struct broker_exchange_declare d = {.name = t->name,

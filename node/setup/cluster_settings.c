@@ -11,6 +11,7 @@
 #include <strings.h>
 #include <sysexits.h>
 
+#define ENGINE_KEY "warren.default_engine"
 #define NODES_KEY "cluster_formation.classic_config.nodes."
 
 static const char *start_over(const struct setup *s)
@@ -259,6 +260,16 @@ static void put_nodes(struct setup *s)
     }
 }
 
+static void put_queue_defaults(struct setup *s)
+{
+    if (!s->token.is_default_engine_solo && !node_config_is_set(&s->config, ENGINE_KEY)) {
+        cluster_file_put(s, ENGINE_KEY, "raft");
+    }
+    if (s->token.queue_type[0] && !node_config_is_set(&s->config, "default_queue_type")) {
+        cluster_file_put(s, "default_queue_type", s->token.queue_type);
+    }
+}
+
 void cluster_settings_put(struct setup *s)
 {
     const struct node_config *c = &s->config;
@@ -277,8 +288,8 @@ void cluster_settings_put(struct setup *s)
     if (strcmp(s->token.replaced_node, s->node->name) == 0 && c->given_up_disk != UINT64_MAX) {
         cluster_file_put(s, "warren.give_up_lost_disk", setup_text("%016" PRIx64, s->token.given_up_disk));
     }
-    if (!setup_is_repeated(s) && !node_config_is_set(c, "default_queue_type")) {
-        cluster_file_put(s, "default_queue_type", "quorum");
+    if (!setup_is_repeated(s)) {
+        put_queue_defaults(s);
     }
 }
 

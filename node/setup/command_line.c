@@ -157,7 +157,7 @@ void command_line_read_hosts(struct setup *s)
     }
     for (uint32_t i = 0; i < s->operands_count; i++) {
         const struct span word = span_str(s->operands[i]);
-        if (span_starts_with(word, JOIN_TOKEN_PREFIX) || span_starts_with(word, JOIN_TOKEN_DISK_PREFIX)) {
+        if (span_starts_with(word, JOIN_TOKEN_PREFIX) || span_starts_with(word, JOIN_TOKEN_LONG_PREFIX)) {
             setup_refuse(s, EX_USAGE, "init takes hosts. For a token, run `warren join`");
         }
         struct join_token_node node;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/standby/uncopied.h"
 #include "node/base/slice.h"
+#include "node/broker/queue_defaults.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include "node/standby/streams.h"
@@ -8,7 +9,7 @@
 #include <stdlib.h>
 
 enum { QUEUES_AT_ONCE = 32, INFO_MS = 10000 };
-enum { ROW_DURABLE = 1, ROW_AUTO_DELETE = 2, ROW_COUNTED = 4 };
+enum { ROW_DURABLE = 1, ROW_AUTO_DELETE = 2, ROW_COUNTED = 4, ROW_ON_RAFT = 8 };
 
 void uncopied_queue_put(struct buf *to, const struct uncopied_queue *q)
 {
@@ -17,7 +18,7 @@ void uncopied_queue_put(struct buf *to, const struct uncopied_queue *q)
     buf_str32(to, q->arguments);
     buf_u64(to, q->group);
     buf_u8(to, (uint8_t)((q->is_durable ? ROW_DURABLE : 0) | (q->is_auto_delete ? ROW_AUTO_DELETE : 0) |
-                         (q->is_counted ? ROW_COUNTED : 0)));
+                         (q->is_counted ? ROW_COUNTED : 0) | (q->is_default_engine_raft ? ROW_ON_RAFT : 0)));
     buf_u64(to, q->range.copied);
     buf_u64(to, q->range.recovered);
     buf_u64(to, (uint64_t)q->range.since_ms);
@@ -37,6 +38,7 @@ bool uncopied_queue_read(struct reader *r, struct uncopied_queue *out)
     out->is_durable = flags & ROW_DURABLE;
     out->is_auto_delete = flags & ROW_AUTO_DELETE;
     out->is_counted = flags & ROW_COUNTED;
+    out->is_default_engine_raft = flags & ROW_ON_RAFT;
     out->range.copied = reader_u64(r);
     out->range.recovered = reader_u64(r);
     out->range.since_ms = (int64_t)reader_u64(r);
@@ -85,6 +87,7 @@ static void end_count(struct queue_count *n, bool is_counted)
         n->row.arguments = q->arguments;
         n->row.is_durable = q->is_durable;
         n->row.is_auto_delete = q->is_auto_delete;
+        n->row.is_default_engine_raft = broker_queue_default_engine(q) == QUEUE_ENGINE_RAFT;
         n->row.is_counted = is_counted;
         uncopied_queue_put(&c->rows, &n->row);
     }

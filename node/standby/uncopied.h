@@ -14,7 +14,7 @@ struct uncopied_range {
 struct uncopied_queue {
     struct span name, type, arguments;
     uint64_t group;
-    bool is_durable, is_auto_delete;
+    bool is_durable, is_auto_delete, is_default_engine_raft;
     bool is_counted;  // Otherwise it has not answered, and `messages` may be too low.
     struct uncopied_range range;
     uint64_t messages;

@@ -219,6 +219,7 @@ def test_three_commands_give_an_encrypted_cluster_that_grows_and_heals_by_tokens
         hidden = [*words, b"warren@", b"host1", cluster_name.encode(), one.secret().encode()]
         assert [word for word in hidden if word in seen[True]] == []
         wait_until(lambda: members_of(one, "queue-to-hide") == names, "three replicas")
+        assert one.json("list_queues type engine") == [{"type": "classic", "engine": "raft"}]
         assert "enable --now --no-block warren" in two.read("run/systemctl.log")
         assert one.shell("warren init host3 host2 host1").stdout == first.stdout
         files = [host.read(FILE) for host in (one, two)]
@@ -303,15 +304,30 @@ def test_three_nodes_fit_on_one_machine_and_start_by_the_printed_commands(direct
 def test_a_repeated_command_keeps_the_token_and_the_edits_and_can_add_tls(host):
     first = host.shell(INIT + " --cluster-name 'Büro #1'")
     assert "runuser -u warren -- warren\n" in first.stderr
-    edited = host.read(FILE).replace("= quorum", "= classic") + "management.tcp.port = 8080"
+    edited = host.read(FILE).replace("warren.default_engine = raft", "default_queue_type = quorum")
+    edited += "management.tcp.port = 8080"
     host.write(FILE, edited)
     assert host.shell(INIT).stdout == first.stdout and host.read(FILE) == edited
     host.add_certificate()
     assert host.shell(f"{INIT} {TLS}").stdout == first.stdout and host.read(FILE).startswith(edited + "\n")
     settings = host.shell("warren --check-config").stdout
     for line in ("cluster_name = 'Büro #1'", "listeners.tcp = none", "management.ssl.port = 8080",
-                 "management.tcp.port = 0", "default_queue_type = classic"):
+                 "management.tcp.port = 0", "default_queue_type = quorum"):
         assert line in settings
+    assert "warren.default_engine = raft" not in settings
+
+
+@pytest.mark.parametrize("defaults", [["default_queue_type = quorum"], [], ["warren.default_engine = raft"],
+                                      ["warren.default_engine = raft", "default_queue_type = quorum"]])
+def test_a_new_host_gets_the_defaults_for_queues_that_the_cluster_has(directory, defaults):
+    first, second = (Host(directory / name, name, has_systemd=False) for name in ("host1", "host2"))
+    first.shell("warren init host1")
+    first.write(FILE, first.read(FILE).replace("warren.default_engine = raft", "\n".join(defaults)))
+    token = first.shell("ip link set lo up; warren >/run/journal 2>&1 & "
+                        "until warrenctl -q await_startup -t 1 2>/dev/null; do kill -0 $! || exit 1; done; "
+                        "warrenctl join_token host2; kill $!; wait").stdout
+    second.shell("warren join", typed=token)
+    assert re.findall("^.*default_.*", second.read(FILE), re.MULTILINE) == defaults
 
 
 @pytest.mark.parametrize("config, written", [("own", "own/cluster.conf"), ("new/a/", "new/a/cluster.conf"),

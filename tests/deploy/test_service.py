@@ -212,7 +212,7 @@ def test_init_starts_the_service_and_two_more_nodes_complete_its_cluster(guest):
     await_state(guest, "active")
     guest.shell("warrenctl await_online_nodes 3")
     publish(guest, "formed", b"in a cluster", arguments={})
-    assert "quorum" in guest.shell("warrenctl list_queues type")
+    assert "raft" in guest.shell("warrenctl list_queues engine")
     secret = guest.shell(f"grep ^warren.cluster_secret {CLUSTER_CONF}").split()[2]
     assert len(secret) >= 32 and secret not in journal(guest)
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import sandbox
 from commands import run
-from warren import Cluster, build
+from warren import AS_SHIPPED, Cluster, build
 
 DOCS = Path(sandbox.TOP, "docs")
 TLS_PORTS = {"5671": "amqp", "15671": "http", "15691": "prometheus"}
@@ -37,7 +37,7 @@ def tls_cluster(directory, count=3):
     settings, = [text for _, text in blocks("operating/cluster.md", "ini") if "listeners.ssl" in text]
     settings = settings.replace("/etc/warren", str(directory)).replace("= 5671", "= 127.0.0.1:5671")
     settings += "management.ssl.ip = 127.0.0.1\nprometheus.ssl.ip = 127.0.0.1\n"
-    with Cluster(count) as cluster:
+    with Cluster(count, env=AS_SHIPPED) as cluster:
         cluster.do("stop-all")
         for node in nodes:
             path = Path(cluster.root, f"{node}.conf")

@@ -11,6 +11,9 @@ from written_log import await_written_log
 top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 build = sandbox.BUILD
 QUORUM = {"x-queue-type": "quorum"}
+# For the `env` of a Cluster. Most tests want quorum queues, in words that the previous release understands too.
+QUORUM_BY_DEFAULT = {"WARREN_QUEUE_DEFAULT": "default_queue_type = quorum"}
+AS_SHIPPED = {"WARREN_QUEUE_DEFAULT": ""}  # As `make cluster`, with warren.default_engine = raft.
 PREVIOUS_RELEASE = "55042441"  # As in tests/suites.mk.
 LEVEL = 10  # As in node/base/level.h.
 IS_BENCH = "WARREN_BENCH" in os.environ
@@ -69,7 +72,7 @@ class Cluster:
         self.nodes = nodes
         self.sandbox = box or sandbox.take()
         self.root = self.sandbox.root
-        self.env = {**os.environ, **NODE_ENV, "WARREN_BUILD": build, **self.sandbox.env, **(env or {})}
+        self.env = {**os.environ, **NODE_ENV, **QUORUM_BY_DEFAULT, "WARREN_BUILD": build, **self.sandbox.env, **(env or {})}
         path = os.path.join(self.sandbox.directory, "test.conf")
         with open(path, "w") as f:
             f.writelines(f"{key} = {value}\n" for key, value in NODE_DEFAULTS.items() if key not in (conf or ""))

@@ -10,7 +10,7 @@ import pytest
 
 import sandbox
 from guides import DOCS, blocks, on_this_machine, tls_cluster
-from warren import Cluster, build
+from warren import AS_SHIPPED, Cluster, build
 
 GUIDES = [f"{folder}/{page.name}" for folder in ("start", "applications", "operating")
           for page in sorted((DOCS / folder).glob("*.md"))]
@@ -30,7 +30,7 @@ def output_of(*command, **options):
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(3, env={"WARREN_PROTOCOLS": "mqtt stomp web_stomp"}) as running:
+    with Cluster(3, env={**AS_SHIPPED, "WARREN_PROTOCOLS": "mqtt stomp web_stomp"}) as running:
         yield running
 
 

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Copies of exchanges, of durable queues, and of the bindings between them.
 #include "node/broker/copy/parts.h"
+#include "node/broker/placement/engine_change.h"
+#include "node/broker/queue_defaults.h"
 #include "node/broker/queue_update.h"
 
 static struct span bytes_of(ProtobufCBinaryData data)
@@ -121,7 +123,7 @@ bool copy_has_exchange_of_type(const struct broker_vhost *v, const char *type)
 }
 
 // ---- queues: a QueueRecord with a type, arguments, `auto_delete`, and the queue's group as `copy_of` ----
-// One that was updated also has `update`, without a count.
+// One that was updated also has `update`, without a count. It may have a `default_engine`.
 
 static bool is_transient(const struct copy_scope *s, struct span queue)
 {
@@ -164,6 +166,9 @@ static bool queue_read(const struct copy_scope *s, struct span name, struct buf 
     r.auto_delete = q->is_auto_delete;
     r.arguments = record_bytes(q->arguments);
     r.copy_of = q->target->group;
+    if (broker_queue_default_engine(q) != QUEUE_ENGINE_DEFAULT) {
+        r.default_engine = record_text(queue_engine_name(broker_queue_default_engine(q)));
+    }
     struct span previous;
     Warren__QueueUpdate update = WARREN__QUEUE_UPDATE__INIT;
     update.has_previous = broker_queue_previous(q, &previous);
@@ -229,7 +234,9 @@ static void declare_copy(struct copy_sink *s, struct span name, const Warren__Qu
     struct span previous;
     struct buf arguments = {0};
     put_arguments(&s->scope, r, &arguments);
+    const enum queue_engine engine = engine_record_default(r);
     const struct broker_queue_declare d = {.name = name,
+                                           .default_engine = engine ? engine : QUEUE_ENGINE_SOLO,
                                            .is_durable = true,
                                            .is_auto_delete = r->auto_delete,
                                            .is_server_named = span_starts_with(name, "amq."),

@@ -19,6 +19,7 @@ enum queue_engine engine_wanted(enum queue_type type, bool is_durable, const str
 // Returns false if the record names an engine that this version does not know or that does not fit the type.
 MUST_USE bool engine_record_read(const Warren__QueueRecord *r, enum queue_type type,
                                  struct engine_state *out);
+enum queue_engine engine_record_default(const Warren__QueueRecord *r);  // As in queue_defaults.h.
 // `to` borrows nothing from `state`.
 void engine_record_fill(const struct engine_state *state, Warren__QueueEngine *to);
 struct engine_state engine_state_of(const struct queue *q);

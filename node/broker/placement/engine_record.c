@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The engine in a queue's record. Few queues have that field, so the projection keeps their whole record
-// (queue_record.c) and not a decoded copy in every queue.
+// The engine in a queue's record. Few queues ever change theirs, so the projection keeps their whole record
+// (queue_record.c) and not a decoded copy of the change in every queue.
 #include "node/broker/placement/engine_change.h"
 #include "node/broker/record.h"
 
@@ -23,6 +23,12 @@ bool engine_record_read(const Warren__QueueRecord *r, enum queue_type type, stru
            queue_engine_fits(type, out->engine);
 }
 
+enum queue_engine engine_record_default(const Warren__QueueRecord *r)
+{
+    enum queue_engine engine;
+    return queue_engine_parse(span_str(r->default_engine), &engine) ? engine : QUEUE_ENGINE_DEFAULT;
+}
+
 void engine_record_fill(const struct engine_state *state, Warren__QueueEngine *to)
 {
     to->name = record_text(queue_engine_name(state->engine));
@@ -43,7 +49,7 @@ struct engine_state engine_state_of(const struct queue *q)
     return state;
 }
 
-// A record that is not kept has never left solo, so it has its one founding member.
+// A record that is not kept has never left solo, or is as it was declared. So it has its founding members.
 static Warren__QueueRecord *present_record(const struct queue *q)
 {
     Warren__QueueRecord *r = queue_record_kept(q);

@@ -245,6 +245,7 @@ static enum step step_removed(struct change *c, struct group *g, const struct co
         // The metadata here may be older than the queue's log. If the member was removed because its node is gone,
         // its place must stay, so the store checks that the node is still there.
         draft_drop(&d, i);
+        draft_note_removal(&d, node_id);
         return write_record_if_present(c, &d, broker_node_by_id(b, node_id));
     }
     return write_record(c, &d);
@@ -375,6 +376,7 @@ static enum step remove_place(struct change *c, struct group *g, const struct co
         struct draft d;
         draft_init(&d, c->queue);
         draft_drop(&d, at);
+        draft_note_removal(&d, m->node_id);
         return is_proven(c, s) ? write_record(c, &d) : prove(c, g, s);
     }
     if (s->config->count == 1 || (in->is_voter && config_voters(s->config) == 1)) {

@@ -61,6 +61,12 @@ void broker_queue_grant(struct broker *b, const struct queue_record *record, bro
         d.members[i].is_joining = d.members[i].is_filling = !target->members[i].is_voter;
         d.is_announcing |= d.members[i].replica_id == 0;
     }
+    for (uint32_t i = 0; i < q->pub.target->members_count; i++) {
+        const uint32_t node_id = q->pub.target->members[i].node_id;
+        if (!is_granted(target, node_id) && !node_is_gone(b, node_id)) {
+            draft_note_removal(&d, node_id);
+        }
+    }
     keep_vacant_places(b, q, target, &d);
     draft_submit(b, q, &d, done, ctx);
 }

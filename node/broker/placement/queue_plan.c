@@ -23,7 +23,9 @@ void queue_plans_deinit(struct broker *b)
 struct queue_plan queue_plan_of(const struct queue *q)
 {
     const struct queue_plan *plan = map_get(&q->vhost->broker->plans, q->pub.target->group);
-    return plan ? *plan : (struct queue_plan){0};
+    struct queue_plan whole = plan ? *plan : (struct queue_plan){0};
+    whole.default_size = q->default_size;
+    return whole;
 }
 
 void queue_plan_note(struct broker *b, uint64_t group, const Warren__QueueRecord *r)
@@ -85,6 +87,7 @@ void queue_plan_encode(const struct queue *q, const struct queue_plan *plan,
                        struct queue_plan_fields *storage, Warren__QueueRecord *r)
 {
     const struct replica_move move = settle_move(q, plan->move, r);
+    r->default_size = plan->default_size;
     warren__queue_plan__init(&storage->plan);
     storage->plan.from_node = move.from;
     storage->plan.to_node = move.to;

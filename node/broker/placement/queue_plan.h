@@ -12,6 +12,8 @@ struct queue_plan {
     // The replica that takes over until its Raft configuration is later than `survivor_index`; 0: none.
     uint64_t survivor, survivor_index;
     struct queue_epoch epoch;
+    uint32_t
+        default_size;  // As in the record. Every queue of a small cluster has one, so it is in struct queue.
 };
 
 struct queue_plan queue_plan_of(const struct queue *q);

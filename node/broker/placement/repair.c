@@ -313,7 +313,8 @@ static void drop_tasks(struct repair *r)
 // Most queues need nothing. They are told apart here without a task, so that a scan stays short.
 static bool may_need_repair(struct broker *b, const struct planner_cluster *c, const struct queue *q)
 {
-    bool is_plain = queue_type_is_replicated(q->pub.type) && q->pub.vacant == 0;
+    bool is_plain = queue_type_is_replicated(q->pub.type) && q->pub.vacant == 0 &&
+                    q->pub.target->members_count >= q->default_size;
     uint32_t zones[LIMIT_VOTERS];
     for (uint32_t i = 0; is_plain && i < q->pub.target->members_count; i++) {
         const struct planner_node *n = planner_find(c, q->pub.target->members[i].node_id);

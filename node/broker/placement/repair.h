@@ -20,6 +20,9 @@ void repair_count_copies(struct broker *b, struct planner_cluster *c);
 void planner_cluster_of_records(struct broker *b, struct planner_cluster *out);
 // The size that a queue grows to by itself; 0 if it only keeps its places.
 uint32_t queue_target_size(const struct broker *b, const struct queue *q, bool is_reconciling);
+// The default_size for the record of a new queue that has been placed on so many nodes, or 0.
+uint32_t queue_size_to_reach(const struct broker *b, enum queue_type type,
+                             const struct queue_settings *settings, uint32_t placed);
 
 // recovery.c
 bool queue_needs_recovery(struct broker *b, const struct queue *q);

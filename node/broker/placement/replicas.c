@@ -2,8 +2,10 @@
 // Describes nodes and queues to the planner and to operators, from the records alone.
 //
 // A queue's wanted size is the number of places in its record. A place outlives its node, so the loss of a
-// node does not lower the size, while an operator who adds or removes a member changes it.
+// node does not lower the size, while an operator who adds or removes a member changes it. A queue that was
+// declared on too few nodes also records the size that it would have got.
 #include "metastore/meta_quorum.h"
+#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/broker/placement/membership.h"
@@ -48,6 +50,21 @@ static uint32_t staying_nodes(const struct broker *b)
     return count;
 }
 
+static uint32_t default_size(const struct broker *b, enum queue_type type)
+{
+    return queue_type_traits(type)->starts_on_all_nodes
+               ? SAFE_SIZE
+               : min_u32(b->config.quorum_initial_size, LIMIT_VOTERS);
+}
+
+uint32_t queue_size_to_reach(const struct broker *b, enum queue_type type,
+                             const struct queue_settings *settings, uint32_t placed)
+{
+    const bool grows = queue_type_is_replicated(type) && settings->initial_size == 0 &&
+                       feature_is_enabled(FEATURE_DEFAULT_GROWTH, broker_level(b));
+    return grows && placed < default_size(b, type) ? default_size(b, type) : 0;
+}
+
 static uint32_t declared_size(const struct broker *b, const struct queue *q)
 {
     if (!queue_is_replicated(q->pub.target)) {
@@ -55,9 +72,7 @@ static uint32_t declared_size(const struct broker *b, const struct queue *q)
     }
     struct queue_settings settings;
     queue_settings_of(q, &settings);
-    uint32_t size =
-        queue_type_traits(q->pub.type)->starts_on_all_nodes ? SAFE_SIZE : b->config.quorum_initial_size;
-    size = settings.initial_size > 0 ? settings.initial_size : size;
+    uint32_t size = settings.initial_size > 0 ? settings.initial_size : default_size(b, q->pub.type);
     if (settings.initial_size > SAFE_SIZE && !queue_type_is_replicated(q->pub.type)) {
         size =
             min_u32(size, max_u32(staying_nodes(b), SAFE_SIZE));  // Mirrors follow the size of the cluster.
@@ -84,15 +99,26 @@ static uint32_t configured_target(const struct broker *b, const struct queue *q)
     return size < LIMIT_VOTERS ? (uint32_t)size : LIMIT_VOTERS;
 }
 
-uint32_t queue_target_size(const struct broker *b, const struct queue *q, bool is_reconciling)
+// A queue that the user has not asked to grow waits for a third node. On two, it would need both.
+static uint32_t size_to_grow_to(const struct broker *b, const struct queue *q)
 {
-    if (!queue_has_raft_members(q->pub.target)) {
-        return 0;
+    if (queue_type_is_replicated(q->pub.type)) {
+        return q->default_size > 0 && staying_nodes(b) >= SAFE_SIZE ? q->default_size : 0;
     }
     // A queue that is replicated only by the choice of its engine may have begun with one replica.
-    const uint32_t least = queue_type_is_replicated(q->pub.type) ? 0 : declared_size(b, q);
-    const uint32_t target = is_reconciling || least > 0 ? configured_target(b, q) : 0;
-    return target > least ? target : least;
+    const bool waits = q->default_engine != QUEUE_ENGINE_DEFAULT && staying_nodes(b) < SAFE_SIZE &&
+                       broker_queue_mirrors(&q->pub).replicas == 0;
+    return waits ? 1 : declared_size(b, q);
+}
+
+uint32_t queue_target_size(const struct broker *b, const struct queue *q, bool is_reconciling)
+{
+    if (!queue_is_replicated(q->pub.target)) {
+        return 0;
+    }
+    const bool has_target =
+        queue_has_raft_members(q->pub.target) && (is_reconciling || !queue_type_is_replicated(q->pub.type));
+    return max_u32(size_to_grow_to(b, q), has_target ? configured_target(b, q) : 0);
 }
 
 // ---- for the planner ----

@@ -3,6 +3,7 @@
 #include "node/base/escape.h"
 #include "node/base/reply_code.h"
 #include "node/base/utf8.h"
+#include "node/broker/queue_defaults.h"
 #include "node/link/federation/exchange_link.h"
 
 enum { NAME_BYTES_MAX = 253 };  // An intermediate exchange adds at least two bytes.
@@ -114,6 +115,13 @@ static void on_buffer_declared(void *ctx, struct link_end *end, const struct lin
         on_buffer_found);
 }
 
+static bool is_warren(const struct link_peer *peer)
+{
+    struct span information;
+    return peer->is_local || (table_find_string(peer->server_properties, "information", &information) &&
+                              span_starts_with(information, "Warren"));
+}
+
 void buffer_declare(struct exchange_link *x)
 {
     struct forwarder *f = &x->forwarder;
@@ -127,6 +135,9 @@ void buffer_declare(struct exchange_link *x)
     }
     table_put_text(&f->scratch, "x-internal-purpose", "federation");
     table_put_string(&f->scratch, "x-queue-type", f->upstream.queue_type);
+    if (f->upstream.is_type_implied && is_warren(link_end_peer(f->from))) {
+        table_put_bool(&f->scratch, IMPLIED_TYPE_KEY, true);
+    }
     const struct link_request declare = {.action = LINK_QUEUE_DECLARE,
                                          .name = buf_span(&x->buffer),
                                          .arguments = buf_span(&f->scratch),

@@ -8,6 +8,7 @@
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
 #include "node/broker/link_records.h"
+#include "node/broker/queue_defaults.h"
 #include "node/broker/vhosts.h"
 #include "node/link/federation/forwarder.h"
 #include "node/session/session.h"
@@ -213,7 +214,9 @@ static void on_looked_up(void *ctx, struct link_end *end, const struct link_answ
     struct table_value type;
     f->scratch.len = 0;
     buf_span_bytes(&f->scratch, downstream->arguments);
-    if (!table_find(downstream->arguments, "x-queue-type", &type)) {
+    // A queue that is replicated because it has no type leaves its type to the upstream too.
+    if (!table_find(downstream->arguments, "x-queue-type", &type) &&
+        broker_queue_default_engine(downstream) == QUEUE_ENGINE_DEFAULT) {
         table_put_text(&f->scratch, "x-queue-type", queue_type_name(downstream->type));
     }
     const struct link_request request = {.action = LINK_QUEUE_DECLARE,

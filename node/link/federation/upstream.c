@@ -47,6 +47,7 @@ void upstream_read(const json_t *definition, const struct link_name *id, const c
         .expires_ms = integer_or(definition, "expires", -1),
         .message_ttl_ms = integer_or(definition, "message-ttl", -1),
         .queue_type = queue_type.len > 0 ? queue_type : span_str(queue_type_name(queue_type_fallback())),
+        .is_type_implied = queue_type.len == 0,
         .keeps_buffer = has_text(definition, "resource-cleanup-mode", "never")};
     const json_t *uris = json_object_get(definition, "uri");
     const size_t count = json_is_array(uris) ? json_array_size(uris) : 1;

@@ -25,6 +25,7 @@ struct upstream {
     int64_t max_hops;
     int64_t expires_ms, message_ttl_ms;  // Negative: not set.
     struct span queue_type;
+    bool is_type_implied;  // The definition names none.
     bool keeps_buffer;
 };
 // `source_key` is "exchange" or "queue", here and below.

@@ -158,6 +158,7 @@ static void verb_join_token(struct mgmt_request *r)
         free(v);
         return;
     }
+    join_token_set_defaults(&v->token, settings->default_queue_type, settings->is_default_engine_raft);
     request_each_queue(r, note_only_copy, answer, v);
 }
 

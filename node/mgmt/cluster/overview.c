@@ -273,12 +273,11 @@ static void overview(struct mgmt_request *r)
         RABBITMQ_VERSION, "rabbitmq_version", RABBITMQ_VERSION, "warren_version", WARREN_VERSION,
         "erlang_version", "", "erlang_full_version", "", "node", json_text(c->config.node_name),
         "cluster_name", json_span(broker_cluster_name(c->broker)), "default_queue_type",
-        c->config.settings->default_queue_type, "rates_mode", "basic", "exchange_types",
-        node_facts_exchange_types(), "cluster_tags", "node_tags", "disable_stats", false,
-        "enable_queue_totals", false, "is_op_policy_updating_enabled", true, "statistics_db_event_queue", 0,
-        "listeners", "contexts", "message_stats", "churn_rates", "queue_totals", "messages", 0,
-        "messages_ready", 0, "messages_unacknowledged", 0, "object_totals", "connections", 0, "channels", 0,
-        "vhost_totals");
+        broker_queue_type(c->broker), "rates_mode", "basic", "exchange_types", node_facts_exchange_types(),
+        "cluster_tags", "node_tags", "disable_stats", false, "enable_queue_totals", false,
+        "is_op_policy_updating_enabled", true, "statistics_db_event_queue", 0, "listeners", "contexts",
+        "message_stats", "churn_rates", "queue_totals", "messages", 0, "messages_ready", 0,
+        "messages_unacknowledged", 0, "object_totals", "connections", 0, "channels", 0, "vhost_totals");
     json_object_set_new(o->object, "queue_types", queue_types());
     json_object_update_new(json_object_get(o->object, "cluster_tags"), node_facts_cluster_tags(c));
     json_object_update_new(json_object_get(o->object, "node_tags"), node_facts_tags(c));

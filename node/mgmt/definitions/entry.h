@@ -109,6 +109,11 @@ MUST_USE bool entry_read_exchange(json_t *entry, struct broker_exchange_declare 
                                   struct buf *arguments, struct buf *why);
 MUST_USE bool entry_read_queue(json_t *entry, const char *default_type, struct broker_queue_declare *d,
                                enum queue_type *type, struct buf *arguments, struct buf *why);
+// The default type for entry_read_queue if the entry is for the vhost `v`, which may be NULL and has or will
+// have `default_type`. An entry without a type may mean the queue that exists.
+const char *entry_default_type(json_t *entry, struct broker_vhost *v, const char *default_type);
+// Fails if the cluster's level does not allow what entry_read_queue has read.
+MUST_USE bool entry_check_engine(struct broker *b, const struct broker_queue_declare *d, struct buf *why);
 MUST_USE bool entry_read_binding(json_t *entry, struct broker_bind *d, struct buf *arguments,
                                  struct buf *why);
 
@@ -118,6 +123,8 @@ MUST_USE bool entry_read_binding(json_t *entry, struct broker_bind *d, struct bu
 #define ENTRY_EXACT_ARGUMENTS "arguments_base64"
 // In a backup, the same for the previous arguments of a queue (node/broker/queue_update.h).
 #define ENTRY_PREVIOUS_ARGUMENTS "previous_arguments_base64"
+// The engine of a queue that warren.default_engine has replicated (node/broker/queue_defaults.h).
+#define ENTRY_DEFAULT_ENGINE "default_engine"
 
 // Sets a name or a routing key. One that is not UTF-8 is in base64, and the field KEY_is_base64 says so.
 void entry_set_name(json_t *entry, const char *key, struct span name);

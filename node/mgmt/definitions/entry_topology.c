@@ -3,11 +3,14 @@
 //
 // The checks here are those that need no knowledge of what exists. The broker repeats them when it declares.
 #include "node/base/base64.h"
+#include "node/broker/policies/level_hold.h"
+#include "node/broker/queue_defaults.h"
 #include "node/broker/queue_update.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/definitions/old_entries.h"
 #include "node/mgmt/fields.h"
 #include "node/queue/policy/policy.h"
+#include "node/queue/queue_engine.h"
 
 // ---- from the broker ----
 
@@ -30,6 +33,10 @@ json_t *entry_of_queue(const char *vhost, const struct broker_queue *q, bool is_
     entry_set_arguments(entry, q->arguments, is_exact ? ENTRY_VERBATIM : ENTRY_EQUIVALENT);
     json_object_set_new(json_object_get(entry, "arguments"), "x-queue-type",
                         json_string(queue_type_name(q->type)));
+    if (broker_queue_default_engine(q) != QUEUE_ENGINE_DEFAULT) {
+        json_object_set_new(entry, ENTRY_DEFAULT_ENGINE,
+                            json_string(queue_engine_name(broker_queue_default_engine(q))));
+    }
     struct span previous;
     if (is_exact && broker_queue_previous(q, &previous)) {
         json_object_set_new(entry, ENTRY_PREVIOUS_ARGUMENTS, json_base64(previous));
@@ -120,6 +127,50 @@ static bool read_queue_arguments(json_t *entry, const char *default_type, enum q
     return ok;
 }
 
+const char *entry_default_type(json_t *entry, struct broker_vhost *v, const char *default_type)
+{
+    const struct broker_queue *q = v ? broker_queue_find(v, span_str(text_at(entry, "name"))) : NULL;
+    const char *named = "";
+    enum queue_type type;
+    struct buf ignored = {0};
+    const bool is_implied = q && read_queue_type(entry, &named, &ignored) && !named[0] &&
+                            queue_type_parse(span_str(default_type), &type);
+    buf_deinit(&ignored);
+    return is_implied ? queue_type_name(broker_queue_implied_type(q, type)) : default_type;
+}
+
+// An entry that names a type is never replicated by warren.default_engine, only by this field.
+static bool read_default_engine(json_t *entry, enum queue_type type, struct broker_queue_declare *d,
+                                struct buf *why)
+{
+    const char *name = "";
+    if (!entry_text(entry, ENTRY_DEFAULT_ENGINE, &name, why)) {
+        return false;
+    }
+    if (!name[0]) {
+        d->default_engine = d->is_type_implied ? QUEUE_ENGINE_DEFAULT : QUEUE_ENGINE_SOLO;
+        return true;
+    }
+    const bool ok = d->is_durable && type == queue_type_fallback() &&
+                    queue_engine_parse(span_str(name), &d->default_engine) &&
+                    queue_engine_fits(type, d->default_engine);
+    if (!ok) {
+        buf_printf(why, "'" ENTRY_DEFAULT_ENGINE "' must be solo or raft, and needs a durable classic queue");
+    }
+    return ok;
+}
+
+bool entry_check_engine(struct broker *b, const struct broker_queue_declare *d, struct buf *why)
+{
+    if (d->default_engine != QUEUE_ENGINE_RAFT ||
+        feature_is_enabled(FEATURE_DEFAULT_ENGINE, broker_level(b))) {
+        return true;
+    }
+    buf_printf(why, "'" ENTRY_DEFAULT_ENGINE "' cannot replicate a queue");
+    broker_level_explain(b, why);
+    return false;
+}
+
 bool entry_read_queue(json_t *entry, const char *default_type, struct broker_queue_declare *d,
                       enum queue_type *type, struct buf *arguments, struct buf *why)
 {
@@ -146,7 +197,9 @@ bool entry_read_queue(json_t *entry, const char *default_type, struct broker_que
         }
         *type = queue_type_fallback();
     }
-    const bool ok = read_queue_arguments(entry, default_type, *type, arguments, why);
+    d->is_type_implied = !name[0];
+    const bool ok = read_default_engine(entry, *type, d, why) &&
+                    read_queue_arguments(entry, default_type, *type, arguments, why);
     d->arguments = buf_span(arguments);
     return ok && policy_check_arguments(*type, span_str(vhost), d->name, d->arguments, why) &&
            policy_check_engine_argument(*type, d->is_durable, d->arguments, why);
@@ -223,8 +276,9 @@ bool entry_put_queue(struct entry_put *put, json_t *entry)
     enum queue_type type;
     struct buf arguments = {0}, previous = {0};
     json_t *previous_field = put->restored_at_ms != 0 ? entry_field(entry, ENTRY_PREVIOUS_ARGUMENTS) : NULL;
-    const bool ok = v &&
-                    entry_read_queue(entry, broker_vhost_queue_type(v), &d, &type, &arguments, &put->why) &&
+    const char *default_type = v ? entry_default_type(entry, v, broker_vhost_queue_type(v)) : NULL;
+    const bool ok = v && entry_read_queue(entry, default_type, &d, &type, &arguments, &put->why) &&
+                    entry_check_engine(put->broker, &d, &put->why) &&
                     (!previous_field || read_previous(previous_field, &previous, &put->why));
     if (ok) {
         const struct span previous_arguments = buf_span(&previous);

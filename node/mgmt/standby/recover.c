@@ -368,7 +368,9 @@ static void declare_queue(struct recovery *c, struct broker_vhost *v)
     struct buf arguments = {0};
     table_put_sorted(&arguments, q->arguments, &TYPE, 1);
     table_put_text(&arguments, TYPE, queue_type_name(type));
+    const enum queue_engine engine = q->is_default_engine_raft ? QUEUE_ENGINE_RAFT : QUEUE_ENGINE_SOLO;
     const struct broker_queue_declare d = {.name = q->name,
+                                           .default_engine = engine,
                                            .is_durable = q->is_durable,
                                            .is_auto_delete = q->is_auto_delete,
                                            .is_server_named = span_starts_with(q->name, "amq."),

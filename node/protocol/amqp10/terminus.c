@@ -159,6 +159,7 @@ static bool declare_if_missing(struct amqp10_attach *r)
     const struct broker_queue_declare d = {
         .name = amqp10_key_of(&r->address),
         .is_durable = is_durable || !session_uses(&c->session, BEHAVIOUR_TRANSIENT_QUEUES),
+        .is_type_implied = true,
         .arguments = buf_span(&arguments)};
     topology_queue_declare(&c->call, &c->session, d, amqp10_answered);
     buf_deinit(&arguments);

@@ -3,6 +3,7 @@
 // them. A session's record says what it has subscribed to. The arguments are read only if there is no record.
 #include "node/base/steps.h"
 #include "node/broker/placement/replicas.h"
+#include "node/broker/queue_defaults.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/protocol/mqtt/sessions/lifetime.h"
 
@@ -31,14 +32,9 @@ static const char *durable_type(const struct mqtt_client *c)
     if (c->service->settings.durable_queue_type) {
         return c->service->settings.durable_queue_type;
     }
-    if (mqtt_filter_is_shared(c->request->terms.filter)) {
-        for (unsigned type = 0; type < queue_type_count(); type++) {
-            if (queue_type_traits(type)->default_engine == QUEUE_ENGINE_RAFT) {
-                return queue_type_name(type);
-            }
-        }
-    }
-    return queue_type_name(queue_type_fallback());
+    const bool is_quorum = mqtt_filter_is_shared(c->request->terms.filter) ||
+                           broker_default_engine_waits(c->service->shared->broker);
+    return queue_type_name(is_quorum ? broker_replicated_type() : queue_type_fallback());
 }
 
 void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
@@ -46,6 +42,7 @@ void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
     const struct mqtt_terms *t = &c->request->terms;
     const bool is_durable = c->is_lasting || mqtt_filter_is_shared(t->filter);
     const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
+    const bool is_implied = !c->service->settings.durable_queue_type;
     struct buf arguments = {0};
     if (is_durable) {
         table_put_text(&arguments, "x-queue-type", durable_type(c));
@@ -57,6 +54,7 @@ void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
                            (struct broker_queue_declare){.name = span_str(name.text),
                                                          .is_durable = is_durable,
                                                          .is_exclusive = !is_durable,
+                                                         .is_type_implied = is_implied,
                                                          .arguments = buf_span(&arguments)},
                            mqtt_topology_done);
     buf_deinit(&arguments);

@@ -47,7 +47,7 @@ static const struct config_key keys[] = {
      "The longest time for which a session outlasts its connection. Its messages are deleted with it."},
     {"durable_queue_type", KEY_CHOICE(durable_queue_type, "classic|quorum"), NULL,
      "The type of the queues of persistent sessions and shared subscriptions. By default, a session has "
-     "classic queues and a shared subscription a quorum queue."},
+     "classic queues, which `warren.default_engine` replicates, and a shared subscription a quorum queue."},
     {"login_timeout", KEY_U32(login_timeout_ms, 100, INT32_MAX), "10000",
      "The time in ms that a client has to connect."},
     {"max_keep_alive_seconds", KEY_U32(keep_alive_max_s, 0, UINT16_MAX), "0",

@@ -95,7 +95,7 @@ START_TEST(a_token_gives_up_only_the_disk_of_one_of_its_nodes)
     strcpy(token.replaced_node, token.nodes[1].name);
     text.len = 0;
     join_token_encode(&token, &text);
-    ck_assert(span_starts_with(buf_span(&text), JOIN_TOKEN_DISK_PREFIX));
+    ck_assert(span_starts_with(buf_span(&text), JOIN_TOKEN_LONG_PREFIX));
     ck_assert_int_eq(join_token_decode(buf_span(&text), &decoded, &why), RC_OK);
     ck_assert_uint_eq(decoded.given_up_disk, token.given_up_disk);
     ck_assert_str_eq(decoded.replaced_node, token.nodes[1].name);
@@ -103,6 +103,21 @@ START_TEST(a_token_gives_up_only_the_disk_of_one_of_its_nodes)
         ck_assert_int_ne(join_token_decode(span_of(text.ptr, len), &decoded, &why), RC_OK);
     }
     strcpy(token.replaced_node, "warren@elsewhere");
+    text.len = 0;
+    join_token_encode(&token, &text);
+    ck_assert_int_eq(join_token_decode(buf_span(&text), &decoded, &why), RC_MALFORMED);
+}
+END_TEST
+
+START_TEST(a_token_carries_other_defaults_for_queues)
+{
+    join_token_set_defaults(&token, "quorum", false);
+    text.len = 0;
+    join_token_encode(&token, &text);
+    ck_assert_int_eq(join_token_decode(buf_span(&text), &decoded, &why), RC_OK);
+    ck_assert_str_eq(decoded.queue_type, "quorum");
+    ck_assert(decoded.is_default_engine_solo && decoded.given_up_disk == 0);
+    join_token_set_defaults(&token, "quorum\nloopback_users = none", true);
     text.len = 0;
     join_token_encode(&token, &text);
     ck_assert_int_eq(join_token_decode(buf_span(&text), &decoded, &why), RC_MALFORMED);
@@ -164,6 +179,7 @@ int main(void)
     tcase_add_test(tests, every_prefix_is_incomplete);
     tcase_add_test(tests, every_wrong_or_added_character_is_noticed);
     tcase_add_test(tests, what_pasting_adds_is_ignored);
+    tcase_add_test(tests, a_token_carries_other_defaults_for_queues);
     tcase_add_test(tests, a_token_cannot_bring_further_settings);
     tcase_add_test(tests, a_host_that_is_none_or_is_listed_twice_is_refused);
     tcase_add_test(tests, a_token_holds_as_many_nodes_as_a_cluster);
