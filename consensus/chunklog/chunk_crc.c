@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // libdeflate computes the checksum, but its version in Debian 12 multiplies only 16 bytes at a time. If the
-// processor can multiply 32 bytes at a time, long data is first folded into a short block with the same
-// checksum, which is twice as fast.
+// processor can multiply 32 or 64 bytes at a time, long data is first folded into a short block with the same
+// checksum, which is up to four times as fast.
 //
 // Data is a polynomial over GF(2), and only its remainder counts. A block can therefore be multiplied by the
 // remainder of x^n and added to the block that lies n bits behind it.
@@ -50,6 +50,31 @@ WIDE static size_t fold(struct span data, uint8_t block[BLOCK_BYTES])
     memcpy(block, lanes, BLOCK_BYTES);
     return at;
 }
+
+#define WIDER __attribute__((target("avx512f,vpclmulqdq")))
+
+WIDER static inline __m512i fold_wider_into(__m512i lane, const uint8_t *next)
+{
+    const __m512i factors = _mm512_broadcast_i32x4(_mm_set_epi64x(SECOND_HALF_FACTOR, FIRST_HALF_FACTOR));
+    const __m512i first = _mm512_clmulepi64_epi128(lane, factors, 0x00);
+    const __m512i second = _mm512_clmulepi64_epi128(lane, factors, 0x11);
+    return _mm512_ternarylogic_epi64(first, second, _mm512_loadu_si512(next), 0x96);  // The XOR of all three.
+}
+
+// As `fold`, with each block in two lanes.
+WIDER static size_t fold_wider(struct span data, uint8_t block[BLOCK_BYTES])
+{
+    __m512i low = _mm512_xor_si512(_mm512_loadu_si512(data.ptr), _mm512_maskz_set1_epi32(1, -1));
+    __m512i high = _mm512_loadu_si512(data.ptr + BLOCK_BYTES / 2);
+    size_t at = BLOCK_BYTES;
+    for (; data.len - at >= BLOCK_BYTES; at += BLOCK_BYTES) {
+        low = fold_wider_into(low, data.ptr + at);
+        high = fold_wider_into(high, data.ptr + at + BLOCK_BYTES / 2);
+    }
+    _mm512_storeu_si512(block, low);
+    _mm512_storeu_si512(block + BLOCK_BYTES / 2, high);
+    return at;
+}
 #endif
 
 uint32_t chunk_crc(struct span data)
@@ -58,7 +83,7 @@ uint32_t chunk_crc(struct span data)
     if (data.len >= FOLD_BYTES_MIN && __builtin_cpu_supports("avx2") &&
         __builtin_cpu_supports("vpclmulqdq")) {
         uint8_t block[BLOCK_BYTES];
-        const size_t folded = fold(data, block);
+        const size_t folded = __builtin_cpu_supports("avx512f") ? fold_wider(data, block) : fold(data, block);
         // The block has the initial value already. libdeflate inverts its argument, and so starts from 0.
         const uint32_t crc = libdeflate_crc32(UINT32_MAX, block, sizeof(block));
         return libdeflate_crc32(crc, data.ptr + folded, data.len - folded);
