@@ -61,6 +61,12 @@ static inline struct chunk_slice chunk_slice_of(struct chunk_buf *buf)
     return (struct chunk_slice){.buf = buf, .bytes = span_of(buf->bytes, buf->len)};
 }
 
+static inline struct chunk_slice chunk_slice_hold(struct chunk_slice slice)
+{
+    chunk_buf_hold(slice.buf);
+    return slice;
+}
+
 // Decodes the header and the Bloom filter at the start of `bytes`, without any checksum. It fills all but
 // `index`, `flags`, `tracking` and `data.ptr`. RC_CORRUPT.
 MUST_USE enum rc chunk_decode_head(struct span bytes, struct chunk *out);

@@ -23,6 +23,7 @@ struct chunk_store_config {
     // may run their jobs side by side, and finish them in any order.
     struct exec *awaited_sync, *periodic_sync;
     struct exec *read;        // Reads of chunks that are no longer in memory.
+    struct exec *read_ahead;  // The same for CHUNKLOG_READ_AHEAD. It may run its jobs side by side.
     struct exec *background;  // Slow work that nobody waits for: periodic syncs and removing files.
     uint64_t generation;      // From chunk_boot_begin.
     uint64_t used;            // From chunk_used_read.
@@ -169,16 +170,19 @@ void chunklog_refill_cancel(struct chunklog *log);  // Removes a segment that is
 
 // ---- reading ----
 
+enum { CHUNKLOG_READ_CHUNKS_MAX = 1024 };  // Of one read from the files.
+
 enum chunklog_read_kind {
     CHUNKLOG_READ_INDEX,      // Chunks from index `from` on, committed or not.
     CHUNKLOG_READ_OFFSET,     // Committed chunks from the one that holds offset `from` on.
+    CHUNKLOG_READ_AHEAD,      // The committed chunks `from` to `through`. An error proves no damage.
     CHUNKLOG_READ_TIMESTAMP,  // No chunks, only the offset of the first one at or after time `from`.
     CHUNKLOG_READ_TRACKING,   // The last tracking snapshot and the changes after it, joined.
 };
 
 struct chunklog_read {
     enum chunklog_read_kind kind;
-    uint64_t from;
+    uint64_t from, through;
     uint32_t max_bytes;        // At least one chunk is read, whatever its size.
     uint32_t chunk_bytes_max;  // Unless it is 0, chunklog_read gives only the size of a larger first chunk.
 };
@@ -188,10 +192,11 @@ struct chunklog_result {
     // closed, cut or shortened meanwhile. A temporary error of the host (host_error.h) says nothing about the
     // data, and `damaged_index` is then the chunk that could not be read, or 0.
     enum rc rc;
-    struct chunk_buf *buf;  // Borrowed. Verified chunks, or tracking items. NULL if none could be read.
-    uint64_t last_index;    // Of the chunks in `buf`.
-    uint64_t offset;        // The answer to CHUNKLOG_READ_TIMESTAMP.
-    uint64_t chunks;        // For CHUNKLOG_READ_TRACKING: how many there are from the snapshot on.
+    // Borrowed. Verified chunks, or tracking items. Its `buf` is NULL if none could be read.
+    struct chunk_slice slice;
+    uint64_t last_index;    // Of the chunks in `slice`.
+    uint64_t offset;        // Where they end, or the answer to CHUNKLOG_READ_TIMESTAMP.
+    uint64_t chunks;        // Their number. For CHUNKLOG_READ_TRACKING: that from the snapshot on.
     uint64_t unread_bytes;  // The size of a chunk above `chunk_bytes_max`, or 0.
     uint64_t damaged_index;
     uint64_t segment_last;  // The last chunk that the read could have reached in its segment.

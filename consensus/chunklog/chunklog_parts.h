@@ -12,6 +12,7 @@ struct segment {
     struct segment_header header;
     uint64_t bytes;
     int64_t last_timestamp_ms;
+    uint64_t read_through;  // The highest chunk that was read from the file for a reader, or 0.
 };
 
 struct cached_chunk {

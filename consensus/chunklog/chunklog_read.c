@@ -4,11 +4,17 @@
 // A read from the files opens the segment, verifies every chunk that it returns, and closes the segment
 // again. A damaged chunk ends the result before it, and is reported only
 // by a read that starts at it.
+//
+// Filling the page cache takes many times the CPU time of a direct read, and displaces other data. So chunks
+// that are not cached are read past it, unless readers have needed them before.
 #include "consensus/chunklog/chunklog_parts.h"
 #include "node/base/host_error.h"
+#include "node/base/minmax.h"
 #include <stdlib.h>
 
-enum { READ_CHUNKS_MAX = 1024 };
+enum {
+    DIRECT_BYTES_MIN = 64 << 10,  // Shorter reads depend on the kernel's own read-ahead.
+};
 
 // ---- from memory ----
 
@@ -61,6 +67,7 @@ struct read_job {
     struct segment_header segment;
     uint64_t previous_first;  // The first index of the segment before it; 0 if there is none.
     uint64_t last_index;      // The last chunk of the segment that may be read.
+    uint64_t cache_through;   // A read that begins at this chunk or before it fills the page cache.
     struct segment_salvage salvage;
     uint32_t life;
     struct chunklog_result result;
@@ -68,21 +75,20 @@ struct read_job {
     max_align_t ctx[];
 };
 
-// Returns how many of the chunks in `buf` are intact, and ends the buffer behind them.
-static uint32_t verify(struct chunk_buf *buf, uint64_t first, const struct index_record *records,
-                       uint32_t count)
+// Returns how many of the chunks in `bytes` are intact, and ends `bytes` behind them.
+static uint32_t verify(struct span *bytes, uint64_t first, const struct index_record *records, uint32_t count)
 {
     size_t at = 0;
     uint32_t good = 0;
     for (; good < count; good++) {
         struct chunk c;
-        if (chunk_decode(span_of(buf->bytes + at, buf->len - at), &c) != RC_OK || c.index != first + good ||
+        if (chunk_decode(span_of(bytes->ptr + at, bytes->len - at), &c) != RC_OK || c.index != first + good ||
             c.epoch != records[good].epoch || !chunk_data_is_intact(&c)) {
             break;
         }
         at += c.size;
     }
-    buf->len = at;
+    bytes->len = at;
     return good;
 }
 
@@ -105,23 +111,42 @@ static struct chunk_run run_prefix(struct chunk_run run, size_t max_bytes)
     return run;
 }
 
-// After a read error the run shrinks to its first chunk, since a bad sector may lie in a later one.
-static enum rc read_run(struct open_segment *s, struct chunk_run *run, struct chunk_buf *buf)
+// A long run is read in whole, aligned blocks, as a direct read must be. `out` gets a buffer in any case.
+static enum rc read_bytes(struct open_segment *s, const struct chunk_run *run, bool may_be_direct,
+                          struct chunk_slice *out)
 {
-    assert(buf->cap >= run->bytes);
-    const enum rc rc = s->disk->read(s->data, run->position, buf->bytes, run->bytes, &buf->len);
-    if (rc == RC_OK || run->count == 1) {
+    const size_t block = run->bytes >= DIRECT_BYTES_MIN ? DISK_DIRECT_ALIGN : 1;
+    const size_t lead = run->position % block, len = (lead + run->bytes + block - 1) / block * block;
+    out->buf = chunk_buf_create(len + block - 1);
+    uint8_t *to = out->buf->bytes + -(uintptr_t)out->buf->bytes % block;
+    const bool is_direct = may_be_direct && block > 1 && s->disk->read_direct != NULL;
+    size_t got = 0;
+    TRY((is_direct ? s->disk->read_direct : s->disk->read)(s->data, run->position - lead, to, len, &got));
+    out->bytes = span_of(to + lead, min_size(got - min_size(got, lead), run->bytes));
+    return RC_OK;
+}
+
+// After a read error the run shrinks to its first chunk, since a bad sector may lie in a later one.
+static enum rc read_run(struct read_job *j, struct open_segment *s, struct chunk_run *run)
+{
+    const enum rc rc = read_bytes(s, run, run->first > j->cache_through, &j->result.slice);
+    if (rc == RC_OK) {
+        return RC_OK;
+    }
+    chunk_buf_release(j->result.slice.buf);
+    j->result.slice.buf = NULL;
+    if (run->count == 1) {
         return rc;
     }
     *run = run_prefix(*run, 0);
-    return s->disk->read(s->data, run->position, buf->bytes, run->bytes, &buf->len);
+    return read_run(j, s, run);
 }
 
 // Reads the index records of the chunks from `run->first` on, until they cover `bytes`.
 static enum rc load_records(struct open_segment *s, size_t bytes, struct index_record *records,
                             struct chunk_run *run)
 {
-    while (run->count < READ_CHUNKS_MAX && run->first + run->count <= s->last_index &&
+    while (run->count < CHUNKLOG_READ_CHUNKS_MAX && run->first + run->count <= s->last_index &&
            (run->count == 0 || run->bytes < bytes)) {
         const uint64_t left = s->last_index + 1 - run->first - run->count;
         const uint32_t step = run->count == 0 ? 32 : run->count;
@@ -146,27 +171,26 @@ static enum rc read_chunks(struct read_job *j, struct open_segment *s)
     if (run.first > s->last_index) {
         return RC_STALE;
     }
-    struct index_record records[READ_CHUNKS_MAX];
+    struct index_record records[CHUNKLOG_READ_CHUNKS_MAX];
     TRY(load_records(s, read->max_bytes, records, &run));
     if (read->chunk_bytes_max > 0 && records[0].size > read->chunk_bytes_max) {
         j->result.unread_bytes = records[0].size;
         return RC_OK;
     }
     run = run_prefix(run, read->max_bytes);
-    j->result.buf = chunk_buf_create(run.bytes);
-    const enum rc rc = read_run(s, &run, j->result.buf);
+    const enum rc rc = read_run(j, s, &run);
     if (rc != RC_OK) {
-        chunk_buf_release(j->result.buf);
-        j->result.buf = NULL;
         j->result.damaged_index = run.first;
         return rc;
     }
-    const uint32_t count = verify(j->result.buf, run.first, run.records, run.count);
+    const uint32_t count = verify(&j->result.slice.bytes, run.first, run.records, run.count);
     if (count == 0) {
         j->result.damaged_index = run.first;
         return RC_CORRUPT;
     }
     j->result.last_index = run.first + count - 1;
+    j->result.offset = records[count - 1].end_offset;
+    j->result.chunks = count;
     return RC_OK;
 }
 
@@ -199,7 +223,8 @@ static enum rc read_trailers(struct read_job *j, struct open_segment *s, uint64_
         }
         rc = segment_read_chunk(s, record.position, file_bytes, index, false, &scratch, &c);
         if (rc == RC_OK) {
-            memcpy(chunk_buf_extend(&j->result.buf, c.tracking.len), c.tracking.ptr, c.tracking.len);
+            memcpy(chunk_buf_extend(&j->result.slice.buf, c.tracking.len), c.tracking.ptr, c.tracking.len);
+            j->result.slice = chunk_slice_of(j->result.slice.buf);
         } else {
             j->result.damaged_index = index;
         }
@@ -228,7 +253,7 @@ static enum rc read_tracking(struct read_job *j, struct open_segment *s)
 {
     uint64_t index;
     TRY(segment_find_last(s, INDEX_HAS_SNAPSHOT, &index));
-    j->result.buf = chunk_buf_create(0);
+    j->result.slice = chunk_slice_of(chunk_buf_create(0));
     j->result.chunks = index == 0 ? UINT32_MAX : s->last_index + 1 - index;
     if (index == 0 && j->previous_first != 0) {
         TRY(read_previous_tracking(j));
@@ -247,11 +272,17 @@ static enum rc read_files(struct chunk_job *job)
     TRY(segment_open_files(job->disk, job->id, j->segment.first_index, DISK_WRITE, &s));
     s.last_index = j->last_index;
     s.salvage = j->salvage;
+    s.is_rebuilt = j->read.kind == CHUNKLOG_READ_AHEAD;  // These run side by side, so they write nothing.
     const enum rc rc = j->read.kind == CHUNKLOG_READ_TIMESTAMP  ? find_timestamp(j, &s)
                        : j->read.kind == CHUNKLOG_READ_TRACKING ? read_tracking(j, &s)
                                                                 : read_chunks(j, &s);
     segment_close_files(&s);
     return rc;
+}
+
+static bool is_for_reader(const struct chunklog_read *read)
+{
+    return read->kind == CHUNKLOG_READ_OFFSET || read->kind == CHUNKLOG_READ_AHEAD;
 }
 
 static void read_finish(struct chunk_job *job)
@@ -265,19 +296,24 @@ static void read_finish(struct chunk_job *job)
     if (host_error_is_temporary(j->result.rc)) {
         chunk_store_note_failure(job->store);
     }
+    if (j->result.rc == RC_OK && is_for_reader(&j->read) &&
+        j->result.last_index > job->log->status.base.index) {
+        struct segment *segment = &job->log->segments[chunklog_segment_of(job->log, j->result.last_index)];
+        segment->read_through = max_u64(segment->read_through, j->result.last_index);
+    }
     j->result.segment_last = j->last_index;
     j->done(j->ctx, &j->result);
 }
 
 static void read_dispose(struct chunk_job *job)
 {
-    chunk_buf_release(((struct read_job *)job)->result.buf);
+    chunk_buf_release(((struct read_job *)job)->result.slice.buf);
 }
 
 // Returns the first segment that can hold what the read asks for, or else the newest one.
 static uint32_t segment_for(const struct chunklog *log, const struct chunklog_read *read)
 {
-    if (read->kind == CHUNKLOG_READ_INDEX) {
+    if (read->kind == CHUNKLOG_READ_INDEX || read->kind == CHUNKLOG_READ_AHEAD) {
         return chunklog_segment_of(log, read->from);
     }
     if (read->kind == CHUNKLOG_READ_TIMESTAMP) {
@@ -319,8 +355,15 @@ void chunklog_read(struct chunklog *log, const struct chunklog_read *read, chunk
             .whole_through = j->last_index,
             .next_first = segment + 1 < s->segments ? log->segments[segment + 1].header.first_index : 0};
     }
-    if (read->kind == CHUNKLOG_READ_OFFSET && s->committed.index < j->last_index) {
-        j->last_index = s->committed.index;
+    if (is_for_reader(read)) {
+        j->last_index = min_u64(j->last_index, s->committed.index);
+        j->cache_through = log->segments[segment].read_through;
     }
-    exec_submit(log->store->config.read, &j->head.job);
+    if (read->kind == CHUNKLOG_READ_AHEAD) {
+        assert(read->from > s->base.index);
+        j->last_index = min_u64(j->last_index, read->through);
+        exec_submit(log->store->config.read_ahead, &j->head.job);
+    } else {
+        exec_submit(log->store->config.read, &j->head.job);
+    }
 }

@@ -41,6 +41,9 @@ struct disk {
     enum rc (*sync)(struct disk_file *f);
     // Reads up to len bytes; *got < len only at the end of the file.
     enum rc (*read)(struct disk_file *f, uint64_t offset, void *to, size_t len, size_t *got);
+    // The same, but adds nothing to the page cache, where the file system allows that. `offset`, `to` and `len` are
+    // multiples of DISK_DIRECT_ALIGN. May be NULL.
+    enum rc (*read_direct)(struct disk_file *f, uint64_t offset, void *to, size_t len, size_t *got);
     // These bytes will be read soon: a hint, which costs next to nothing if they are in memory. May be NULL (simulated disks).
     void (*will_read)(struct disk_file *f, uint64_t offset, uint64_t len);
     // The file will not be read soon, so it may leave the page cache: a hint, which changes no data and reports no error.

@@ -26,6 +26,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/file.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <sys/vfs.h>
@@ -459,6 +460,42 @@ static enum rc posix_read(struct disk_file *f, uint64_t offset, void *to, size_t
     return RC_OK;
 }
 
+// The mapping is only asked about, and never touched. Where that fails, as with larger pages, the answer is false.
+static bool lacks_pages(struct disk_file *f, uint64_t offset, size_t len)
+{
+    unsigned char present[FOLIO_BYTES / PAGE_BYTES];
+    len = min_size(len, FOLIO_BYTES);
+    void *map = mmap(NULL, len, PROT_NONE, MAP_SHARED, f->fd, (off_t)offset);
+    if (map == MAP_FAILED) {
+        return false;
+    }
+    memset(present, 1, sizeof(present));
+    bool lacks = false;
+    if (mincore(map, len, present) == 0) {
+        for (size_t page = 0; page < len / PAGE_BYTES; page++) {
+            lacks |= !(present[page] & 1);
+        }
+    }
+    munmap(map, len);
+    return lacks;
+}
+
+// Whatever a direct read leaves, for any reason, is read in the usual way, which also reports the errors.
+static enum rc posix_read_direct(struct disk_file *f, uint64_t offset, void *to, size_t len, size_t *got)
+{
+    size_t direct = 0;
+    if (lacks_pages(f, offset, len) && fcntl(f->fd, F_SETFL, O_DIRECT) == 0) {
+        const ssize_t n = pread(f->fd, to, len, (off_t)offset);
+        direct = n > 0 ? (size_t)n : 0;
+        if (fcntl(f->fd, F_SETFL, 0) != 0) {
+            return refuse("read", f->path);
+        }
+    }
+    const enum rc rc = posix_read(f, offset + direct, (uint8_t *)to + direct, len - direct, got);
+    *got += direct;
+    return rc;
+}
+
 // Of one hint Linux serves the first part, as long as what the device reads ahead by itself or takes in one request, and
 // drops the rest without a word (man 2 readahead; 128 KiB by default).
 static void posix_will_read(struct disk_file *f, uint64_t offset, uint64_t len)
@@ -722,6 +759,7 @@ enum rc disk_posix_open(const char *root, struct disk **out)
         .write_direct = posix_write_direct,
         .sync = posix_sync,
         .read = posix_read,
+        .read_direct = posix_read_direct,
         .will_read = posix_will_read,
         .uncache = posix_uncache,
         .uncache_range = posix_uncache_range,

@@ -15,7 +15,7 @@
 // ---- what a node needs ----
 
 enum {
-    EXECUTOR_THREADS = 8,
+    EXECUTOR_THREADS = 9,
     OTHER_THREADS = 4,  // Admin, HTTP, the probe, and lookups.
     LOG_THREADS = 2,    // For the console and the file.
     POOL_THREADS = 4,   // libuv's default.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/queue_drivers.h"
+#include "node/base/minmax.h"
 #include "node/broker/nodes.h"
 #include "node/broker/placement/queue_grant.h"
 #include "node/broker/placement/replicas.h"
@@ -31,13 +32,16 @@ enum rc drivers_start(struct node *n, void (*give_back)(void *ctx, uint32_t work
     TRY(executor_start(&config, &n->drivers.write));
     config.name = "stream-sync";
     config.give_back = give_back;
-    return sync_pool_start(&config, SYNC_POOL_IDLE_MS, &n->drivers.syncs);
+    TRY(sync_pool_start(&config, SYNC_POOL_IDLE_MS, &n->drivers.syncs));
+    config.name = "read-ahead";
+    return sync_pool_start(&config, SYNC_POOL_IDLE_MS, &n->drivers.reads_ahead);
 }
 
 void drivers_stop(struct node *n)
 {
     executor_stop(n->drivers.write);
     sync_pool_stop(n->drivers.syncs);
+    sync_pool_stop(n->drivers.reads_ahead);
     buf_deinit(&n->drivers.stalls.nodes);
     if (!n->cluster.is_lost) {
         queue_node_stop(&n->drivers.all);
@@ -54,7 +58,9 @@ uint64_t drivers_stall_age_ns(const struct node *n)
     }
     const uint64_t write = executor_job_age_ns(n->drivers.write);
     const uint64_t sync = sync_pool_job_age_ns(n->drivers.syncs);
-    const uint64_t segments = executor_job_age_ns(n->cold), reads = executor_job_age_ns(n->reads);
+    const uint64_t segments = executor_job_age_ns(n->cold);
+    const uint64_t reads =
+        max_u64(executor_job_age_ns(n->reads), sync_pool_job_age_ns(n->drivers.reads_ahead));
     const uint64_t cold = segments > reads ? segments : reads, longer = write > sync ? write : sync;
     return cold > longer + COLD_JOB_NS ? cold - COLD_JOB_NS : longer;
 }
@@ -139,6 +145,7 @@ void drivers_attach(struct node_worker *w)
         .awaited_sync = sync_pool_port(n->drivers.syncs, w->number, SYNC_AWAITED),
         .periodic_sync = sync_pool_port(n->drivers.syncs, w->number, SYNC_PERIODIC),
         .read = executor_port(n->reads, w->number),
+        .read_ahead = sync_pool_port(n->drivers.reads_ahead, w->number, SYNC_PERIODIC),
         .background = executor_port(n->removal, w->number),
         .worker_of = worker_of,
         .post = post,

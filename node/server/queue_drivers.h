@@ -9,7 +9,7 @@ struct node_worker;
 
 struct node_drivers {
     struct executor *write;
-    struct sync_pool *syncs;
+    struct sync_pool *syncs, *reads_ahead;
     struct queue_node_drivers all;
     struct stream_stalls stalls;
 };

@@ -136,7 +136,7 @@ static void start_spare(struct runner *spare)
     p->has_warned = true;
     pthread_mutex_unlock(&p->mutex);
     if (is_first) {
-        log_warning("cannot start a further thread for the syncs of streams (%s), so fewer of them overlap",
+        log_warning("cannot start a further %s thread (%s), so fewer of its jobs overlap", p->config.name,
                     strerror(error));
     }
 }

@@ -2,6 +2,8 @@
 // The threads that sync the files of streams. Each stream has files of its own, so one sync cannot cover
 // several streams, and a slow disk serves many only if their syncs run side by side.
 //
+// A second pool reads ahead for the readers of streams, as SYNC_PERIODIC jobs.
+//
 // An idle pool has one thread. It starts more while they are needed, and goes on with fewer if the host
 // refuses them. Unlike an executor, it may finish the jobs of one submitter in any order.
 #pragma once

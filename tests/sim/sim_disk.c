@@ -183,6 +183,12 @@ static enum rc sim_read(struct disk_file *f, uint64_t offset, void *to, size_t l
     return RC_OK;
 }
 
+static enum rc sim_read_direct(struct disk_file *f, uint64_t offset, void *to, size_t len, size_t *got)
+{
+    assert((offset | len | (uintptr_t)to) % DISK_DIRECT_ALIGN == 0);
+    return sim_read(f, offset, to, len, got);
+}
+
 // There is no cache to drop, so the hint is only counted.
 static void sim_uncache(struct disk *d, const char *path)
 {
@@ -367,6 +373,7 @@ struct sim_disk *sim_disk_create(void)
         .writev = sim_writev,
         .sync = sim_sync,
         .read = sim_read,
+        .read_direct = sim_read_direct,
         .uncache = sim_uncache,
         .size = sim_size,
         .truncate = sim_truncate,

@@ -35,7 +35,7 @@ struct world_worker {
     uint32_t number;
     struct stream_service *service;
     struct net net;
-    struct world_exec write, sync, data_sync, read, background;
+    struct world_exec write, sync, data_sync, read, read_ahead, background;
     size_t seen;         // Metadata changes that it has been told.
     size_t start_after;  // It starts its replicas once it has seen this many.
     uint64_t turn_at;    // Of the turn that is scheduled; UINT64_MAX if there is none.

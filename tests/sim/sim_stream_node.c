@@ -81,7 +81,7 @@ static void submit(struct exec *exec, struct job *job)
     const uint64_t usual = w->now < e->worker->node->slow_until ? w->slow_delay : e->delay;
     const uint64_t run_at = start_at + world_range(w, 1, is_slow ? 300 * SIM_MS : usual);
     const uint64_t done_after = world_range(w, 1, e->delay);
-    w->counters.overtaking_syncs += run_at + done_after < e->free_at;
+    w->counters.overtaking_syncs += e == &e->worker->data_sync && run_at + done_after < e->free_at;
     e->free_at = max_u64(e->free_at, run_at + done_after);
     job->submitter = e->worker;
     world_after(w, run_at - w->now, e->worker->node, on_job_run, job, done_after);
@@ -321,7 +321,8 @@ static void worker_start(struct world_node *n, uint32_t number)
         .node = n, .number = number, .start_after = changes_count(w), .turn_at = UINT64_MAX};
     world_net_init(worker);
     struct exec *data_sync = exec_init(&worker->data_sync, worker, w->disk_delay);
-    worker->data_sync.overlaps = true;
+    struct exec *read_ahead = exec_init(&worker->read_ahead, worker, w->disk_delay / 4);
+    worker->data_sync.overlaps = worker->read_ahead.overlaps = true;
     worker->service = stream_service_create(&(struct stream_service_config){
         .node_id = n->id,
         .incarnation = n->incarnation,
@@ -336,6 +337,7 @@ static void worker_start(struct world_node *n, uint32_t number)
                   .awaited_sync = data_sync,
                   .periodic_sync = data_sync,
                   .read = exec_init(&worker->read, worker, w->disk_delay / 4),
+                  .read_ahead = read_ahead,
                   .background = exec_init(&worker->background, worker, 4 * w->disk_delay),
                   .generation = n->generation,
                   .used = n->used,

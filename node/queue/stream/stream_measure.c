@@ -29,8 +29,8 @@ static void on_first_read(void *ctx, const struct chunklog_result *result)
         return;
     }
     r->is_reading_first = false;
-    if (result->buf || result->rc == RC_CORRUPT) {
-        note_first(r, read->offset, result->buf ? chunk_slice_of(result->buf).bytes : span_str(""));
+    if (result->slice.buf || result->rc == RC_CORRUPT) {
+        note_first(r, read->offset, result->slice.bytes);
     }
 }
 

@@ -170,6 +170,7 @@ void *stream_driver_create(enum queue_type type, const struct queue_driver_env *
                   .awaited_sync = env->awaited_sync,
                   .periodic_sync = env->periodic_sync,
                   .read = env->read,
+                  .read_ahead = env->read_ahead,
                   .background = env->background,
                   .generation = d->shared->generation,
                   .used = d->shared->used,

@@ -85,6 +85,7 @@ struct stream_service {
     bool is_starting, may_sweep;
     struct timer_heap timers;
     struct queue_storage_counters counters;
+    struct read_cache *read_cache;  // NULL while it is empty.
     struct {
         struct list due, done;  // Replicas, in the current pass.
         struct stream_timer timer;

@@ -94,8 +94,7 @@ static void on_piece_read(void *ctx, const struct chunklog_result *result)
     repair_note(r, result);
     const int position = stream_member_position(&r->stream->grant, read->node);
     if (result->rc == RC_OK && position >= 0) {
-        const struct chunk_slice slice = chunk_slice_of(result->buf);
-        replica_send(r, (uint32_t)position, read->head, &slice, 1);
+        replica_send(r, (uint32_t)position, read->head, &result->slice, 1);
     }
 }
 

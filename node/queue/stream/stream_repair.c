@@ -267,11 +267,10 @@ static void on_fetch_read(void *ctx, const struct chunklog_result *result)
     const struct fetch_read *read = ctx;
     struct stream_replica *r = replica_find(&read->ref);
     if (r != NULL && result->rc == RC_OK) {
-        const struct chunk_slice slice = chunk_slice_of(result->buf);
-        answer(r, read, &slice);
+        answer(r, read, &result->slice);
     } else if (r != NULL && result->rc == RC_CORRUPT) {
         repair_note(r, result);
-        if (result->buf != NULL || stays_unreadable(r, read)) {
+        if (result->slice.buf != NULL || stays_unreadable(r, read)) {
             answer(r, read, NULL);
         }
     }

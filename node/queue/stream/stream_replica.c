@@ -11,6 +11,7 @@
 #include "node/base/retry.h"
 #include "node/base/slab.h"
 #include "node/queue/queue_engine.h"
+#include "node/queue/stream/stream_read_cache.h"
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -110,7 +111,7 @@ static void stop_leading(struct stream_replica *r)
     report_role(r, false);
     writer_destroy(r);
     for (uint32_t i = 0; i < r->feeds_count; i++) {
-        chunk_buf_release(r->feeds[i].chunks);
+        chunk_buf_release(r->feeds[i].chunks.buf);
     }
     free(r->feeds);
     r->feeds = NULL;
@@ -274,6 +275,7 @@ void replica_suspend(struct stream_replica *r)
 {
     repair_destroy(r);
     refill_destroy(r);
+    read_cache_forget(r);
     stop_leading(r);
     if (r->engine != NULL) {
         r->ops->destroy(r->engine);

@@ -9,7 +9,7 @@
 
 // What a leader keeps for each member, besides what the engine does.
 struct stream_feed {
-    struct chunk_buf *chunks;  // Read from disk for it and not sent yet, or NULL.
+    struct chunk_slice chunks;  // Read from disk for it and not sent yet, unless `buf` is NULL.
     uint64_t chunks_first, chunks_last;
     // Unacknowledged bytes: `old_bytes` were sent through `mark_index`, and `new_bytes` after it.
     uint64_t mark_index, old_bytes, new_bytes;
@@ -178,6 +178,7 @@ void serve_close(struct stream_replica *r, const struct stream_packet *p);
 void serve_query(struct stream_replica *r, const struct stream_packet *p);
 void serve_waiting(struct stream_replica *r);
 void serve_drop_readers(struct stream_replica *r, uint32_t node);  // 0: of all nodes.
+void serve_again(struct stream_replica *r);  // Has serve_waiting look at the readers without a new commit.
 
 // stream_election.c
 void election_receive(struct stream_replica *r, const struct stream_packet *p, uint32_t position);

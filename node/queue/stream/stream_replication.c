@@ -31,10 +31,10 @@ static void on_feed_read(void *ctx, const struct chunklog_result *result)
     }
     struct stream_feed *feed = &r->feeds[read->position];
     assert(feed->is_reading);
-    assert(feed->chunks == NULL);
+    assert(feed->chunks.buf == NULL);
     feed->is_reading = false;
     if (result->rc == RC_OK) {
-        feed->chunks = chunk_buf_hold(result->buf);
+        feed->chunks = chunk_slice_hold(result->slice);
         feed->chunks_first = read->first;
         feed->chunks_last = result->last_index;
     } else {
@@ -104,13 +104,13 @@ static uint32_t gather(struct stream_replica *r, uint32_t position, uint64_t fir
         }
         return count;
     }
-    if (feed->chunks != NULL && feed->chunks_first == first) {
-        slices[0] = chunk_slice_of(feed->chunks);
+    if (feed->chunks.buf != NULL && feed->chunks_first == first) {
+        slices[0] = feed->chunks;
         *last_out = feed->chunks_last;
         return 1;
     }
-    chunk_buf_release(feed->chunks);
-    feed->chunks = NULL;
+    chunk_buf_release(feed->chunks.buf);
+    feed->chunks.buf = NULL;
     const struct chunklog_read read = {
         .kind = CHUNKLOG_READ_INDEX,
         .from = first,
@@ -153,8 +153,8 @@ static bool feed_once(struct stream_replica *r, uint32_t position)
     for (uint32_t i = 0; i < count; i++) {
         feed->new_bytes += slices[i].bytes.len;
     }
-    chunk_buf_release(feed->chunks);
-    feed->chunks = NULL;
+    chunk_buf_release(feed->chunks.buf);
+    feed->chunks.buf = NULL;
     return true;
 }
 

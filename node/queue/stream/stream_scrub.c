@@ -17,7 +17,7 @@ static void on_read(void *ctx, const struct chunklog_result *result)
     const struct replica_ref *ref = ctx;
     struct stream_service *s = ref->service;
     struct stream_replica *r = replica_find(ref);
-    const uint64_t bytes = result->rc == RC_OK ? result->buf->len : 0;
+    const uint64_t bytes = result->rc == RC_OK ? result->slice.bytes.len : 0;
     if (r != NULL) {
         repair_note(r, result);
         r->scrubbed = result->rc == RC_OK          ? result->last_index

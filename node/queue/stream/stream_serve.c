@@ -2,13 +2,13 @@
 // What any replica does for readers: it answers a request for chunks once there are committed ones to give,
 // resolves where a reader starts, and reports statistics.
 #include "node/base/minmax.h"
-#include "node/queue/stream/stream_replica.h"
+#include "node/queue/stream/stream_read_cache.h"
 #include "node/queue/stream/stream_stats.h"
 #include <stdlib.h>
 
-enum {
-    READ_BYTES = 1 << 20,  // Less if the budget is short, but always a whole chunk.
-};
+// A reader that asks again within this time gets one more read ahead. A slower one gets none, since its own
+// request ahead hides the disk, and what was read for it might expire unused.
+#define QUICK_NS (100 * NS_PER_MS)
 
 struct remote_reader {
     uint64_t client;  // First, as the key of stream_service.remote_readers.
@@ -17,6 +17,10 @@ struct remote_reader {
     uint64_t sequence, offset;  // Of its last request.
     uint32_t bytes_max;         // The same, as is the next. See PACKET_READ.
     bool is_granted;
+    uint8_t reads_ahead;
+    struct {  // Of the last reply that came from the files.
+        uint64_t at_ns, end_offset, last_index;
+    } sent;
 };
 
 // The context of a disk read that ends in a reply.
@@ -45,29 +49,87 @@ static void announce_size(struct pending_reply *reply, uint64_t bytes)
     packet_send_head(reply->ref.service, reply->to, &reply->head);
 }
 
+static void note_sent(struct stream_replica *r, struct remote_reader *reader, const struct read_run *run)
+{
+    reader->sent.at_ns = clock_mono_ns(r->service->config.store.clock);
+    reader->sent.end_offset = run->end_offset;
+    reader->sent.last_index = run->last_index;
+    read_cache_read_ahead(r, run, reader->reads_ahead);
+}
+
 static void on_chunks_read(void *ctx, const struct chunklog_result *result)
 {
     struct pending_reply *reply = ctx;
-    reply->head.outcome = (uint8_t)outcome_of(replica_find(&reply->ref), result);
-    budget_release(reply->ref.service->config.budget, BUDGET_STREAM_READS, reply->charged);
+    struct stream_service *s = reply->ref.service;
+    struct stream_replica *r = replica_find(&reply->ref);
+    reply->head.outcome = (uint8_t)outcome_of(r, result);
+    budget_release(s->config.budget, BUDGET_STREAM_READS, reply->charged);
     const bool has_chunks = reply->head.outcome == OUTCOME_OK;
     if (has_chunks && result->unread_bytes > 0) {
         announce_size(reply, result->unread_bytes);
         return;
     }
-    const struct chunk_slice slice = has_chunks ? chunk_slice_of(result->buf) : (struct chunk_slice){0};
-    packet_send(reply->ref.service, reply->to, packet_create(&reply->head, &slice, has_chunks));
+    packet_send(s, reply->to, packet_create(&reply->head, &result->slice, has_chunks));
+    struct remote_reader *reader = map_get(&s->remote_readers, reply->head.client);
+    if (has_chunks && reader != NULL) {
+        const struct read_run run = read_run_of(result);
+        read_cache_share(r, &run);
+        note_sent(r, reader, &run);
+    }
 }
 
 // Many readers may have counted on the same free memory, so the replica's own budget limits them too.
-static void limit_read(const struct remote_reader *reader, struct chunklog_read *read)
+static struct chunklog_read read_for(const struct stream_replica *r, const struct remote_reader *reader,
+                                     uint64_t offset, uint32_t bytes)
 {
-    if (reader->bytes_max == 0) {
-        return;
+    struct chunklog_read read = {
+        .kind = CHUNKLOG_READ_OFFSET,
+        .from = offset,
+        .max_bytes = (uint32_t)budget_window(r->service->config.budget, BUDGET_STREAM_READS, bytes),
+    };
+    if (reader->bytes_max > 0) {
+        const uint32_t own_max = max_u32(2 * read.max_bytes, BUDGET_LARGE_BYTES);
+        read.chunk_bytes_max = reader->is_granted ? reader->bytes_max : min_u32(reader->bytes_max, own_max);
+        read.max_bytes = min_u32(read.max_bytes, reader->bytes_max);
     }
-    const uint32_t own_max = max_u32(2 * read->max_bytes, BUDGET_LARGE_BYTES);
-    read->chunk_bytes_max = reader->is_granted ? reader->bytes_max : min_u32(reader->bytes_max, own_max);
-    read->max_bytes = min_u32(read->max_bytes, reader->bytes_max);
+    return read;
+}
+
+static bool is_too_large(const struct chunklog_read *read, size_t chunk_bytes)
+{
+    return read->chunk_bytes_max > 0 && chunk_bytes > read->chunk_bytes_max;
+}
+
+static bool send_newest(struct stream_replica *r, const struct chunklog_read *read,
+                        struct pending_reply *reply)
+{
+    struct chunk_slice slices[PACKET_SLICES_MAX];
+    uint64_t last;
+    const uint32_t count = chunklog_peek(r->log, read, slices, PACKET_SLICES_MAX, &last);
+    if (count > 0 && is_too_large(read, slices[0].bytes.len)) {
+        announce_size(reply, slices[0].bytes.len);
+    } else if (count > 0) {
+        packet_send(r->service, reply->to, packet_create(&reply->head, slices, count));
+    }
+    return count > 0;
+}
+
+static bool send_cached(struct stream_replica *r, struct remote_reader *reader, uint64_t offset,
+                        struct pending_reply *reply)
+{
+    const struct chunklog_read read = read_for(r, reader, offset, READ_RUN_BYTES_MAX);
+    struct read_run run;
+    if (!read_cache_take(r, &read, &run)) {
+        return false;
+    }
+    if (run.chunks == 1 && is_too_large(&read, run.slice.bytes.len)) {
+        announce_size(reply, run.slice.bytes.len);
+    } else {
+        packet_send(r->service, reply->to, packet_create(&reply->head, &run.slice, 1));
+        note_sent(r, reader, &run);
+    }
+    chunk_buf_release(run.slice.buf);
+    return true;
 }
 
 // A reader whose offset has expired continues at the oldest chunk.
@@ -76,16 +138,13 @@ static void serve(struct stream_replica *r, struct remote_reader *reader)
     assert(r->engine != NULL);
     assert(!list_is_empty(&reader->in_waiting));
     const struct chunklog_status *log = chunklog_status(r->log);
-    struct chunklog_read read = {
-        .kind = CHUNKLOG_READ_OFFSET,
-        .from = reader->offset > log->base.end_offset ? reader->offset : log->base.end_offset,
-        .max_bytes = (uint32_t)budget_window(r->service->config.budget, BUDGET_STREAM_READS, READ_BYTES),
-    };
-    if (read.from >= log->committed.end_offset) {
+    const uint64_t offset = max_u64(reader->offset, log->base.end_offset);
+    if (offset >= log->committed.end_offset ||
+        (offset == reader->sent.end_offset && read_cache_is_reading(r, reader->sent.last_index + 1))) {
         return;
     }
     list_remove(&reader->in_waiting);
-    limit_read(reader, &read);
+    const struct chunklog_read read = read_for(r, reader, offset, READ_RUN_BYTES);
     struct pending_reply reply = {
         .ref = replica_ref(r),
         .to = reader->address,
@@ -96,14 +155,7 @@ static void serve(struct stream_replica *r, struct remote_reader *reader)
                  .sequence = reader->sequence,
                  .value = (uint64_t)log->committed.chunk_id},
     };
-    struct chunk_slice slices[PACKET_SLICES_MAX];
-    uint64_t last;
-    const uint32_t count = chunklog_peek(r->log, &read, slices, PACKET_SLICES_MAX, &last);
-    if (count > 0 && read.chunk_bytes_max > 0 && slices[0].bytes.len > read.chunk_bytes_max) {
-        announce_size(&reply, slices[0].bytes.len);
-    } else if (count > 0) {
-        packet_send(r->service, reply.to, packet_create(&reply.head, slices, count));
-    } else {
+    if (!send_newest(r, &read, &reply) && !send_cached(r, reader, offset, &reply)) {
         budget_charge(r->service->config.budget, BUDGET_STREAM_READS, reply.charged);
         chunklog_read(r->log, &read, on_chunks_read, &reply, sizeof(reply));
     }
@@ -126,6 +178,8 @@ void serve_read(struct stream_replica *r, const struct stream_packet *p)
     reader->offset = p->head.value;
     reader->bytes_max = (uint32_t)min_u64(p->head.last, UINT32_MAX);
     reader->is_granted = p->head.flag;
+    const bool is_quick = reader->sent.at_ns != 0 && r->service->now_ns < reader->sent.at_ns + QUICK_NS;
+    reader->reads_ahead = (uint8_t)(is_quick ? min_u32(reader->reads_ahead + 1, READS_AHEAD_MAX) : 0);
     list_remove(&reader->in_waiting);
     list_add_tail(&r->waiting_readers, &reader->in_waiting);
     serve(r, reader);
@@ -142,6 +196,12 @@ void serve_waiting(struct stream_replica *r)
     {
         serve(r, list_entry(item, struct remote_reader, in_waiting));
     }
+}
+
+void serve_again(struct stream_replica *r)
+{
+    r->served_end = 0;
+    replica_wake(r);
 }
 
 static void drop(struct stream_replica *r, struct remote_reader *reader)

@@ -442,7 +442,7 @@ static void on_loaded(void *ctx, const struct chunklog_result *result)
     w->is_loading = false;
     w->is_loaded = result->rc == RC_OK;
     if (w->is_loaded) {
-        tracking_load(&w->tracking, chunk_slice_of(result->buf).bytes);
+        tracking_load(&w->tracking, result->slice.bytes);
         w->chunks_since_snapshot = result->chunks;
     } else {
         repair_note(r, result);

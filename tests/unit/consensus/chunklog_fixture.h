@@ -108,6 +108,7 @@ static inline void start(bool is_new)
         .awaited_sync = &awaited_exec,
         .periodic_sync = &exec,
         .read = &exec,
+        .read_ahead = &exec,
         .background = &exec,
         .generation = chunk_boot_begin(disk, span_of(&fx.boot, sizeof(fx.boot)), rng_next(&fx.rng)),
         .used = chunk_used_read(disk),
@@ -191,8 +192,8 @@ static inline void retain(uint64_t max_bytes, int64_t max_age_ms)
 static void fx_read(void *ctx, const struct chunklog_result *result)
 {
     fx.result = *result;
-    if (result->rc == RC_OK && result->buf != NULL && result->buf->len > 0) {
-        ck_assert_int_eq(chunk_decode(chunk_slice_of(result->buf).bytes, &fx.first_read), RC_OK);
+    if (result->rc == RC_OK && result->slice.bytes.len > 0) {
+        ck_assert_int_eq(chunk_decode(result->slice.bytes, &fx.first_read), RC_OK);
     }
 }
 

@@ -284,7 +284,7 @@ static void keep_result(void *ctx, const struct chunklog_result *result)
 {
     fx.result = *result;
     if (result->rc == RC_OK) {
-        ck_assert_uint_eq(result->buf->len, result->last_index * CHUNK_BYTES);
+        ck_assert_uint_eq(result->slice.bytes.len, result->last_index * CHUNK_BYTES);
     }
 }
 
@@ -313,6 +313,65 @@ START_TEST(a_read_ends_at_its_bound)
     chunklog_read(fx.log, &read, keep_result, "", 1);
     settle();
     ck_assert_uint_eq(fx.result.last_index, 2);
+    tear_down();
+}
+END_TEST
+
+static uint32_t direct_reads;
+
+static enum rc count_direct_read(struct disk_file *f, uint64_t offset, void *to, size_t len, size_t *got)
+{
+    direct_reads++;
+    return sim_disk_base(fx.disk)->read(f, offset, to, len, got);
+}
+
+START_TEST(long_reads_pass_by_the_page_cache_until_readers_come_back_to_them)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    fx.data_bytes = 100001;
+    commit_through(8, 1);
+    sim_disk_base(fx.disk)->read_direct = count_direct_read;
+    const struct {
+        enum chunklog_read_kind kind;
+        uint64_t from, first_index;
+        uint32_t direct_reads;
+    } steps[] = {{CHUNKLOG_READ_INDEX, 2, 2, 1},   {CHUNKLOG_READ_OFFSET, 10, 2, 1},
+                 {CHUNKLOG_READ_OFFSET, 20, 3, 0}, {CHUNKLOG_READ_INDEX, 2, 2, 1},
+                 {CHUNKLOG_READ_OFFSET, 70, 8, 1}, {CHUNKLOG_READ_OFFSET, 70, 8, 0}};
+    for (size_t i = 0; i < sizeof(steps) / sizeof(steps[0]); i++) {
+        direct_reads = 0;
+        ck_assert_int_eq(read_files(steps[i].kind, steps[i].from), RC_OK);
+        ck_assert_uint_eq(fx.first_read.index, steps[i].first_index);
+        ck_assert_uint_eq(fx.result.last_index, steps[i].first_index < 5 ? 4 : 8);
+        ck_assert_uint_eq(direct_reads, steps[i].direct_reads);
+    }
+    tear_down();
+}
+END_TEST
+
+static enum rc read_ahead(uint64_t from, uint64_t through)
+{
+    const struct chunklog_read read = {
+        .kind = CHUNKLOG_READ_AHEAD, .from = from, .through = through, .max_bytes = 1 << 20};
+    chunklog_read(fx.log, &read, fx_read, "", 1);
+    settle();
+    return fx.result.rc;
+}
+
+START_TEST(a_read_ahead_gives_only_committed_chunks_and_rebuilds_no_index)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    append_through(4, 1);
+    commit_through(3, 1);
+    for (uint64_t through = 2; through <= 4; through++) {
+        ck_assert_int_eq(read_ahead(2, through), RC_OK);
+        ck_assert_uint_eq(fx.result.chunks, through == 2 ? 1 : 2);
+        ck_assert_uint_eq(fx.result.offset, through == 2 ? 20 : 30);
+    }
+    flip(1, CHUNK_FILE_INDEX, index_position(1, 2));
+    ck_assert_int_eq(read_ahead(2, 3), RC_CORRUPT);
+    ck_assert_int_eq(read_files(CHUNKLOG_READ_OFFSET, 10), RC_OK);
+    ck_assert_int_eq(read_ahead(2, 3), RC_OK);
     tear_down();
 }
 END_TEST
@@ -491,6 +550,8 @@ int main(void)
     tcase_add_test(tc, a_read_by_offset_stops_at_the_commit_index);
     tcase_add_loop_test(tc, a_read_ends_before_a_damaged_chunk, 0, 5);
     tcase_add_test(tc, a_read_ends_at_its_bound);
+    tcase_add_test(tc, long_reads_pass_by_the_page_cache_until_readers_come_back_to_them);
+    tcase_add_test(tc, a_read_ahead_gives_only_committed_chunks_and_rebuilds_no_index);
     tcase_add_test(tc, a_killed_process_finds_everything_and_its_epochs);
     tcase_add_loop_test(tc, a_write_that_a_kill_tore_leaves_the_log_complete, 0, 6);
     tcase_add_loop_test(tc, a_damaged_chunk_without_an_index_makes_the_log_incomplete, 0, 9);

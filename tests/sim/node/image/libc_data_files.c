@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/file.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <sys/vfs.h>
@@ -73,6 +74,9 @@ int openat(int dir, const char *name, int flags, ...)
 // Only the descriptors of directories are duplicated.
 int fcntl(int fd, int command, ...)
 {
+    if (command == F_SETFL) {
+        return 0;
+    }
     assert(command == F_DUPFD_CLOEXEC && !descriptor_file(fd)->file);
     return descriptor_open_file(descriptor_file(fd));
 }
@@ -159,6 +163,24 @@ int fdatasync(int fd)
 }
 
 int posix_fadvise(int fd, off_t offset, off_t len, int advice)
+{
+    return 0;
+}
+
+// A file is mapped only to ask which of its pages are cached.
+void *mmap(void *at, size_t len, int protection, int flags, int fd, off_t offset)
+{
+    assert(protection == PROT_NONE);
+    return descriptor_file(fd);
+}
+
+int mincore(void *map, size_t len, unsigned char *present)
+{
+    present[0] = (unsigned char)rng_below(kernel_rng(), 2);
+    return 0;
+}
+
+int munmap(void *map, size_t len)
 {
     return 0;
 }
