@@ -152,7 +152,7 @@ static void choose_subscription(const struct run *run, struct sink *sink, struct
         style->prefetch = MQTT_PREFETCH;
     }
     sink->is_direct = !is_persistent && is_at_most_once;
-    sink->is_exactly_once = is_persistent && style->mqtt.subscribe_qos == 2 && run->has_quorum_sessions;
+    sink->is_exactly_once = is_persistent && style->mqtt.subscribe_qos == 2 && run->has_replicated_sessions;
 }
 
 static void choose_settling(struct run *run, const struct sink *sink, struct client_style *style)

@@ -61,10 +61,10 @@ struct run {
     uint32_t body_bytes_max;    // Of most other bodies.
     uint64_t outage_answer_ns;  // Unless 0, only one node fails, and the others must answer within this time.
     bool has_slow_commits;      // The workload makes each commit of a queue take seconds.
-    bool has_quorum_sessions;   // The queues of persistent MQTT sessions are quorum queues.
-    bool has_growing_windows;   // mqtt.prefetch is not set.
-    bool needs_newest_level;    // The topology has arguments that the previous release's level lacks.
-    bool breaks_link;           // One link breaks during the load, and all that follows must work without it.
+    bool has_replicated_sessions;  // By mqtt.durable_queue_type or by warren.default_engine.
+    bool has_growing_windows;      // mqtt.prefetch is not set.
+    bool needs_newest_level;       // The topology has arguments that the previous release's level lacks.
+    bool breaks_link;  // One link breaks during the load, and all that follows must work without it.
     const struct sink *awaited_sink;   // A classic queue whose node crashes in the outage. May be NULL.
     void (*on_load)(struct run *run);  // Called when the load begins. May be NULL.
     // A queue that is declared with x-max-length 0, which update_queue removes before the clients start. Any

@@ -14,7 +14,7 @@ void workload_forbid_faults(struct run *run)
 
 static bool is_replicated(const struct run *run, const struct client_style *style)
 {
-    if (style->mqtt.is_persistent && !run->has_quorum_sessions) {
+    if (style->mqtt.is_persistent && !run->has_replicated_sessions) {
         return false;
     }
     return !style->sink || style->sink->kind != SINK_CLASSIC;
@@ -53,8 +53,13 @@ static struct run *prepare(struct world *w)
     world_configure(w, "heartbeat = %d", BROKER_HEARTBEAT_S);
     world_configure(w, "consumer_disconnected_timeout = %u", DISCONNECTED_TIMEOUTS_MS[run_pick(run, 4)]);
     world_configure(w, "stream.initial_credits = %u", run_chance(run, 2) ? 8 : 50000);
-    run->has_quorum_sessions = run_chance(run, 2);
-    world_configure(w, "mqtt.durable_queue_type = %s", run->has_quorum_sessions ? "quorum" : "classic");
+    run->has_replicated_sessions = run_chance(run, 2);
+    if (run->has_replicated_sessions && run_chance(run, 2)) {
+        world_configure(w, "warren.default_engine = raft");
+    } else {
+        const char *type = run->has_replicated_sessions ? "quorum" : "classic";
+        world_configure(w, "mqtt.durable_queue_type = %s", type);
+    }
     run->has_growing_windows = run_chance(run, 2);
     if (!run->has_growing_windows) {
         world_configure(w, "mqtt.prefetch = 10");
