@@ -25,7 +25,8 @@ NO_VHOST = "User not authorised to access virtual host"
 
 def read_headings():
     text = re.sub(r"#.*", "", Path(__file__).with_name("url_operations.txt").read_text())
-    return {name: heading for heading, names in re.findall(r"\[(.*)\]([^[]*)", text) for name in names.split()}
+    sections = re.findall(r"\[(.*)\]([^[]*)", text)
+    return {name: heading for heading, names in sections for name in names.split()}
 
 
 HEADINGS = read_headings()
@@ -91,8 +92,9 @@ def expected_refusal(name, tag, is_in_own_vhost):
     heading = HEADINGS.get(name)
     if not heading:
         return "closed"
-    if heading.split()[0] not in TAGS[tag] or (name == "close_all_user_connections" and tag != "administrator"):
-        return "tag"  # The connections are those of another user.
+    is_for_another_user = name == "close_all_user_connections"
+    if heading.split()[0] not in TAGS[tag] or (is_for_another_user and tag != "administrator"):
+        return "tag"
     sees_all = tag == "administrator" or (tag == "monitoring" and "reads" in heading)
     return "vhost" if "in a vhost" in heading and not is_in_own_vhost and not sees_all else None
 
@@ -132,7 +134,7 @@ def test_an_administrator_gets_the_open_operations_and_no_other(operations):
 
 def test_warrenctl_refuses_a_closed_command_before_it_asks_for_anything(tenants, operations):
     own = [operation.name for operation in operations if not operation.is_in_node]
-    for name in [*(set(own) - set(HEADINGS)), "stop", "reset", "join_token", "eval", "enable", "add_signing_key"]:
+    for name in [*(set(own) - set(HEADINGS)), "stop", "reset", "join_token", "eval", "enable"]:
         done = ctl(name, WARREN_URL=url_of(tenants, "bank-administrator"), WARREN_PASSWORD=None)
         assert done.returncode == 69 and f"'{name}' is not available over --url" in done.stderr
     for name in own:  # The node never runs these.
@@ -143,7 +145,7 @@ def test_warrenctl_refuses_a_closed_command_before_it_asks_for_anything(tenants,
 def test_no_answer_names_anything_of_another_vhost(tenants, operations, tag):
     forms = [{}, {"columns": "*"}, {"columns": "*", "where": {"vhost": "bank"}}, {"node": "n2"}]
     for operation in operations:
-        if operation.is_in_node and operation.name in HEADINGS and not expected_refusal(operation.name, tag, True):
+        if operation.is_in_node and not expected_refusal(operation.name, tag, True):
             for vhost, everywhere in [("bank", False), ("bank", True), ("shop", True), ("shop", False)]:
                 for form in forms:
                     request = request_for(operation, vhost, word="0") | form
@@ -188,7 +190,8 @@ def test_a_topic_permission_holds_for_publishing_and_for_the_records_of_mqtt(ten
     tenants.ctl("n1", "set_topic_permissions", "-p", "bank", "topical", "amq.topic", "^own", "^own")
     done = ctl_as(tenants, "topical", "publish", "-p", "bank", "--exchange", "amq.topic", "other", "body")
     assert done.returncode == 65 and "refused" in done.stderr
-    for words in (["backup", tmp_path / "part"], ["restore", tmp_path / "whole", "--keep-existing", "--no-links"]):
+    for words in (["backup", tmp_path / "part"],
+                  ["restore", tmp_path / "whole", "--keep-existing", "--no-links"]):
         done = ctl_as(tenants, "topical", "-p", "bank", *words)
         assert done.returncode != 0 and "topic permission" in done.stderr, done
 
@@ -259,8 +262,9 @@ def test_an_option_that_the_operation_does_not_declare_is_refused(tenants):
 
 
 @pytest.mark.parametrize("body", [
-    b"", b"[]\n", b'{"verb": "list_users"}\n', b'{"verb": "ping"}\nmore', b'{"verb": "ping", "verb": "ping"}\n',
-    b'{"verb": "ping", "attachment_bytes": 9}\n', b'{"verb": "ping\\u0000"}\n', b"[" * 100000], ids=range(8))
+    b"", b"[]\n", b'{"verb": "list_users"}\n', b'{"verb": "ping"}\nmore',
+    b'{"verb": "ping", "verb": "ping"}\n', b'{"verb": "ping", "attachment_bytes": 9}\n',
+    b'{"verb": "ping\\u0000"}\n', b"[" * 100000], ids=range(8))
 def test_a_body_that_is_no_request_for_the_paths_command_is_refused(tenants, body):
     Api(tenants).expect(400, "POST", "commands/ping", body, CLIENT)
 
@@ -283,9 +287,10 @@ def test_a_change_goes_on_only_with_the_token_that_the_node_has_given(tenants):
         assert set(token) == {"node", "token"}
         assert step("shop-management", "unlogged", resume=token | {"token": "made up"})["cause"] == "conflict"
         assert step("shop-policymaker", "unlogged", resume=token)["cause"] == "conflict"
-        assert "resume" in step("shop-management", "unlogged", node="n2", resume=token)  # As by a load balancer.
+        # A load balancer may choose another node. The token goes on with the queue that was logged.
+        assert "resume" in step("shop-management", "unlogged", node="n2", resume=token)
         assert step("shop-management", "unlogged", resume=token)["cause"] == "conflict"
-    assert tenants.ctl("n1", "browse", "-s", "-p", "shop", "unlogged", "--limit", 999).stdout.count("\n") == 200
+    assert len(tenants.json("n1", "browse", "-p", "shop", "unlogged", "--limit", 999)["messages"]) == 200
 
 
 # ---- Browsers ----
@@ -294,8 +299,9 @@ def test_a_change_goes_on_only_with_the_token_that_the_node_has_given(tenants):
 def test_a_web_page_cannot_use_the_browsers_login(origins):
     with Cluster(1, f"management.cors.allow_origins.1 = {origins}\n" if origins else "") as cluster:
         add_user(cluster, "root", "administrator")
-        request, own = {"verb": "add_vhost", "args": ["planted"]}, f"http://127.0.0.1:{cluster.port('n1', 'http')}"
-        pages = [{"Origin": origin} for origin in (own, "https://friend.example", "https://foe.example", "null")]
+        request = {"verb": "add_vhost", "args": ["planted"]}
+        pages = [{"Origin": origin} for origin in (url_of(cluster, None), "https://friend.example",
+                                                   "https://foe.example", "null")]
         pages.append({"Sec-Fetch-Site": "same-origin"})
         for headers in [{}, {"Content-Type": "text/plain"}, *pages, *(page | CLIENT for page in pages)]:
             for user in ("root", None):

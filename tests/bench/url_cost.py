@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 """Measures how much longer a command takes over --url, with TLS on loopback, than over the command socket."""
 import argparse
+import resource
 import statistics
 import subprocess
 import sys
@@ -17,11 +18,17 @@ from warren import Cluster  # noqa: E402
 COMMANDS = ["list_queues", "publish orders body", "top --once"]
 
 
-def time_ms(words: list[str]) -> float:
+def commands_cpu_s() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
+def times_ms(words: list[str]) -> tuple[float, float]:
+    """Gives the time that has passed, and the CPU time of warrenctl, which other load hardly changes."""
     variables = environment(WARREN_PASSWORD="guest")
-    began = time.perf_counter()
+    began, cpu_before = time.perf_counter(), commands_cpu_s()
     subprocess.run([CTL, *words], check=True, stdout=subprocess.DEVNULL, env=variables)
-    return (time.perf_counter() - began) * 1000
+    return (time.perf_counter() - began) * 1000, (commands_cpu_s() - cpu_before) * 1000
 
 
 def main() -> None:
@@ -39,10 +46,11 @@ def main() -> None:
             ways = [["--socket", f"{cluster.root}/n1/control.sock"],
                     ["--url", f"https://guest@localhost:{port}", "--cacert", authority.cert]]
             for command in COMMANDS:
-                pairs = [[time_ms(way + command.split()) for way in ways] for _ in range(options.runs)]
-                socket, url = (statistics.median(times) for times in zip(*pairs))
-                longer = statistics.median(second - first for first, second in pairs)
-                print(f"{command}: socket {socket:.1f} ms, --url {url:.1f} ms, difference {longer:.1f} ms")
+                pairs = [[times_ms(way + command.split()) for way in ways] for _ in range(options.runs)]
+                base = statistics.median(socket[0] for socket, _ in pairs)
+                longer, cpu = (statistics.median(url[i] - socket[i] for socket, url in pairs) for i in (0, 1))
+                print(f"{command}: {base:.1f} ms over the socket, and {longer:.1f} ms more over --url "
+                      f"({cpu:.1f} ms more CPU time in warrenctl)")
 
 
 if __name__ == "__main__":

@@ -32,7 +32,7 @@ static struct {
 
 struct url_connections {
     CURLM *multi;
-    // Parsing the system's file of authorities takes several times as long as a whole command. Its folder
+    // Parsing the system's file of authorities takes longer than all the rest of a command. Its folder
     // is looked into for one name, so the file is read only once the folder has proved not to be enough.
     bool reads_ca_file;
 };

@@ -176,7 +176,8 @@ static void accept_summary(struct gatherer *g, json_t *contact, json_t *summary)
             g->lanes[i].is_cut = true;
             shutdown(g->lanes[i].fd, SHUT_RDWR);
         } else if (g->lanes[i].is_asking_url) {
-            g->lanes[i].is_cut = g->lanes[i].url_client.shared_is_cut = true;
+            g->lanes[i].is_cut = true;
+            g->lanes[i].url_client.shared_is_cut = true;
         }
     }
     replace(&g->contact, json_incref(contact));
