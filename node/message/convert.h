@@ -18,13 +18,13 @@ struct convert_message {
 // copied. The properties must have been checked. Returns true, and sets `filter_value`, if the message has
 // the header x-stream-filter-value.
 bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value);
-// The same, with the annotation CONVERT_ORIGINAL unless `original` is empty.
+// The same, with the annotation CONVERT_ORIGINAL, unless its encoded value `original` is empty.
 bool convert_to_amqp10_with(const struct convert_message *m, struct span original, struct buf *head,
                             struct span *filter_value);
 
 // Holds the result of a conversion until the next one. It starts zeroed.
 struct convert_buffers {
-    struct buf header, body, table, sorted_table, texts;
+    struct buf header, body, table, sorted_table, texts, original;
     // Only the headers in so many bytes at the start of `table` may route. The others come from properties
     // that the sender's protocol does not route by, even if they are called CC or BCC.
     size_t routing_bytes;

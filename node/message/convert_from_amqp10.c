@@ -4,6 +4,7 @@
 #include "node/message/convert.h"
 #include "node/message/convert_values.h"
 #include "node/message/message_amqp10.h"
+#include "node/message/original.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp10/sections.h"
 #include <inttypes.h>
@@ -20,6 +21,7 @@ struct conversion {
     struct buf *table;
     struct buf *texts;  // Properties that had to be rewritten. It never grows, so spans into it stay valid.
     struct convert_message *out;
+    struct amqp10_value original, nested;  // The annotations CONVERT_ORIGINAL and CONVERT_NESTED, or null.
 };
 
 static bool is_short_text(const struct amqp10_value *v)
@@ -72,8 +74,12 @@ static void take_annotation(struct conversion *c, struct span key, const struct 
         table_put_i64(c->table, "timestamp_in_ms", (int64_t)v->number);
     } else if (span_equal(key, span_str("x-opt-deaths"))) {
         convert_put_table_deaths(c->table, v);
+    } else if (span_equal(key, span_str(CONVERT_ORIGINAL))) {
+        c->original = *v;
+    } else if (span_equal(key, span_str(CONVERT_NESTED)) && v->type == AMQP10_MAP) {
+        c->nested = *v;
     } else if (span_starts_with(key, "x-") && !span_starts_with(key, "x-basic-") &&
-               !span_equal(key, span_str("x-death")) && !span_equal(key, span_str(CONVERT_ORIGINAL))) {
+               !span_equal(key, span_str("x-death"))) {
         convert_put_table_entry(c->table, key, v);
     }
 }
@@ -93,6 +99,14 @@ static void take_stream_property(struct conversion *c, struct span key, const st
                !(p->flags & PROPERTY_APP_ID)) {
         set_text(c, PROPERTY_APP_ID, &p->app_id, v);
     } else {
+        take_application_property(c, key, v);
+    }
+}
+
+// A name that begins with "x-" belongs among the annotations, where the broker's own are guarded.
+static void take_nested_header(struct conversion *c, struct span key, const struct amqp10_value *v)
+{
+    if (!span_starts_with(key, "x-")) {
         take_application_property(c, key, v);
     }
 }
@@ -200,6 +214,19 @@ static struct span take_body(struct conversion *c, const struct amqp10_sections 
     return sections->data;
 }
 
+// Replaces what has been converted, except for the first `offset_bytes` of the headers.
+static void take_original(struct conversion *c, size_t offset_bytes, struct buf *storage)
+{
+    struct content_properties p;
+    if (original_read_properties(&c->original, storage, &p)) {
+        c->table->len = offset_bytes;
+        buf_span_bytes(c->table, p.headers);
+        p.delivery_mode = p.flags & PROPERTY_DELIVERY_MODE ? p.delivery_mode : TRANSIENT;
+        p.flags |= PROPERTY_DELIVERY_MODE;
+        c->properties = p;
+    }
+}
+
 // `offset` is NULL unless the message comes from a stream.
 static void convert_message(struct span message, struct span stream, const uint64_t *offset,
                             struct convert_buffers *buffers, struct convert_message *out)
@@ -225,7 +252,11 @@ static void convert_message(struct span message, struct span stream, const uint6
         }
         take_map(&c, &sections.application_properties,
                  offset ? take_stream_property : take_application_property);
+        take_map(&c, &c.nested, take_nested_header);
         out->body = take_body(&c, &sections, &buffers->body);
+    }
+    if (offset) {
+        take_original(&c, offset_bytes, &buffers->original);
     }
 
     if (!offset && c.properties.delivery_mode == TRANSIENT) {  // RabbitMQ shows it only from a stream.
@@ -307,6 +338,7 @@ void convert_buffers_deinit(struct convert_buffers *buffers)
     buf_deinit(&buffers->table);
     buf_deinit(&buffers->sorted_table);
     buf_deinit(&buffers->texts);
+    buf_deinit(&buffers->original);
 }
 
 struct span message_amqp10_group_id(struct span header, struct span body)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // AMQP 0-9-1 to AMQP 1.0. Headers that begin with "x-" become message annotations, and other headers become
-// application properties, which cannot hold arrays or tables.
+// application properties, which cannot hold arrays or tables (AMQP 1.0, 3.2.5). A stream keeps those in
+// the annotation of original.h, and an AMQP 1.0 consumer gets them in CONVERT_NESTED.
 #include "node/base/percent.h"
 #include "node/message/convert.h"
 #include "node/message/convert_values.h"
@@ -50,9 +51,38 @@ uint32_t convert_put_route_annotations(struct buf *to, const struct convert_mess
     return pairs + put_text_annotation(to, "x-exchange", m->exchange);
 }
 
+static bool is_cc(struct span key, const struct table_value *value)
+{
+    return value->type == TABLE_ARRAY && span_equal(key, span_str("CC"));
+}
+
+bool convert_lacks_place(struct span key, const struct table_value *value)
+{
+    return convert_is_nested(value) && !span_starts_with(key, "x-") && !is_cc(key, value);
+}
+
+bool convert_put_nested_annotation(struct buf *to, struct span headers)
+{
+    struct buf nested = {0};
+    struct table_reader entries = table_reader_of(headers);
+    struct span key;
+    for (struct table_value value; table_next(&entries, &key, &value);) {
+        if (convert_lacks_place(key, &value)) {
+            table_put(&nested, key, &value);
+        }
+    }
+    const bool has_any = nested.len > 0;
+    if (has_any) {
+        amqp10_put_symbol(to, CONVERT_NESTED);
+        convert_put_amqp10_value(to, &(struct table_value){.type = TABLE_TABLE, .bytes = buf_span(&nested)});
+    }
+    buf_deinit(&nested);
+    return has_any;
+}
+
 bool convert_put_header_annotation(struct buf *to, struct span key, const struct table_value *value)
 {
-    if (span_equal(key, span_str("CC")) && value->type == TABLE_ARRAY) {
+    if (is_cc(key, value)) {
         key = span_str("x-cc");
     }
     if (!span_starts_with(key, "x-") || span_equal(key, span_str("x-exchange")) ||
@@ -75,7 +105,7 @@ static void put_annotations(struct buf *to, const struct convert_message *m,
     uint32_t pairs = convert_put_route_annotations(to, m);
     if (original.len > 0) {
         amqp10_put_symbol(to, CONVERT_ORIGINAL);
-        amqp10_put(to, amqp10_bytes(AMQP10_BINARY, original));
+        buf_span_bytes(to, original);
         pairs++;
     }
     if (p->flags & PROPERTY_TYPE) {
@@ -108,6 +138,7 @@ static void put_properties(struct buf *to, const struct content_properties *p)
         buf_span_bytes(&address, span_str(CONVERT_QUEUE_ADDRESS));
         percent_encode(&address, p->reply_to, PERCENT_UNRESERVED);
     }
+    const enum amqp10_type time_type = p->timestamp <= CONVERT_SECONDS_MAX ? AMQP10_TIMESTAMP : AMQP10_NULL;
     const struct amqp10_value fields[AMQP10_PROPERTY_FIELDS] = {
         [AMQP10_MESSAGE_ID] =
             optional(p, PROPERTY_MESSAGE_ID, convert_read_id(p->message_id, AMQP10_STRING, message_uuid)),
@@ -120,7 +151,7 @@ static void put_properties(struct buf *to, const struct content_properties *p)
         [AMQP10_CONTENT_ENCODING] =
             optional(p, PROPERTY_CONTENT_ENCODING, amqp10_bytes(AMQP10_SYMBOL, p->content_encoding)),
         [AMQP10_CREATION_TIME] =
-            optional(p, PROPERTY_TIMESTAMP, amqp10_number(AMQP10_TIMESTAMP, p->timestamp * MS_PER_S)),
+            optional(p, PROPERTY_TIMESTAMP, amqp10_number(time_type, p->timestamp * MS_PER_S)),
         [AMQP10_GROUP_ID] = optional(p, PROPERTY_APP_ID, amqp10_bytes(AMQP10_STRING, p->app_id)),
     };
     amqp10_fields_put(to, AMQP10_PROPERTIES, fields, AMQP10_PROPERTY_FIELDS);
@@ -137,7 +168,7 @@ void convert_put_application_properties(struct buf *to, struct span headers)
     struct span key;
     struct table_value value;
     while (table_next(&entries, &key, &value)) {
-        if (!span_starts_with(key, "x-") && value.type != TABLE_ARRAY && value.type != TABLE_TABLE) {
+        if (!span_starts_with(key, "x-") && !convert_is_nested(&value)) {
             amqp10_put(to, amqp10_bytes(AMQP10_STRING, key));
             convert_put_amqp10_value(to, &value);
             pairs++;

@@ -7,16 +7,22 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-enum {
-    // RabbitMQ does not scan longer header strings and stores them as binary, so we do the same.
-    TEXT_SCAN_MAX = 4096,
-    // Lists and maps nested deeper are left out. The result must stay within what a table may hold.
-    DEPTH_MAX = TABLE_DEPTH_MAX - 2,
-};
+// RabbitMQ does not scan longer header strings and stores them as binary, so we do the same.
+enum { TEXT_SCAN_MAX = 4096 };
 
 bool convert_is_text(struct span bytes)
 {
     return bytes.len == 0 || (memchr(bytes.ptr, 0, bytes.len) == NULL && utf8_is_valid(bytes));
+}
+
+bool convert_is_ascii(struct span text)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        if (text.ptr[i] >= 0x80) {
+            return false;
+        }
+    }
+    return true;
 }
 
 struct amqp10_value convert_parse_uint(struct span text)
@@ -36,7 +42,7 @@ static double decimal_value(const struct table_value *v)
     for (uint8_t i = 0; i < v->decimal.scale; i++) {
         divisor *= 10;
     }
-    return v->decimal.digits / divisor;
+    return (int32_t)v->decimal.digits / divisor;  // They are signed (AMQP 0-9-1, 4.2.5.5).
 }
 
 static struct amqp10_value double_value(double number)
@@ -66,7 +72,8 @@ static struct amqp10_value scalar_to_amqp10(const struct table_value *v)
     case TABLE_U32:
         return amqp10_number(AMQP10_UINT, v->u);
     case TABLE_TIMESTAMP:
-        return amqp10_number(AMQP10_TIMESTAMP, v->u * MS_PER_S);
+        return v->u <= CONVERT_SECONDS_MAX ? amqp10_number(AMQP10_TIMESTAMP, v->u * MS_PER_S)
+                                           : amqp10_number(AMQP10_ULONG, v->u);
     case TABLE_F32: {
         uint32_t bits;
         memcpy(&bits, &v->f32, sizeof(bits));
@@ -87,9 +94,16 @@ static struct amqp10_value scalar_to_amqp10(const struct table_value *v)
     }
 }
 
+static struct amqp10_value key_to_amqp10(struct span key)
+{
+    return convert_is_ascii(key)
+               ? amqp10_bytes(AMQP10_SYMBOL, key)
+               : scalar_to_amqp10(&(struct table_value){.type = TABLE_STRING, .bytes = key});
+}
+
 void convert_put_amqp10_value(struct buf *to, const struct table_value *value)
 {
-    if (value->type != TABLE_ARRAY && value->type != TABLE_TABLE) {
+    if (!convert_is_nested(value)) {
         amqp10_put(to, scalar_to_amqp10(value));
         return;
     }
@@ -101,7 +115,7 @@ void convert_put_amqp10_value(struct buf *to, const struct table_value *value)
     struct table_value item;
     while (table_next(&items, &key, &item)) {
         if (is_table) {
-            amqp10_put(to, amqp10_bytes(AMQP10_SYMBOL, key));
+            amqp10_put(to, key_to_amqp10(key));
             count++;
         }
         convert_put_amqp10_value(to, &item);
@@ -166,7 +180,7 @@ static bool put_table_value(struct buf *to, const struct amqp10_value *value, ui
         array_put(to, &scalar);
         return true;
     }
-    if (value->type == AMQP10_OTHER || depth == DEPTH_MAX) {
+    if (value->type == AMQP10_OTHER || depth == CONVERT_DEPTH_MAX) {
         return false;
     }
     buf_u8(to, value->type == AMQP10_MAP ? TABLE_TABLE : TABLE_ARRAY);

@@ -4,6 +4,7 @@
 // It starts from the form that a stream would store, and rewrites only the header and the annotations.
 #include "node/message/convert_values.h"
 #include "node/message/message_amqp10.h"
+#include "node/message/original.h"
 #include "node/message/packed_sections.h"
 #include "proto/amqp10/frame.h"
 #include "proto/amqp10/sections.h"
@@ -21,9 +22,21 @@ static struct amqp10_value take_section(struct span *bytes, enum amqp10_section 
     return value;
 }
 
+// The headers of a message that was published in AMQP 0-9-1. A stream has them only where some would be lost.
+static struct span published_headers(struct span header, const struct amqp10_value *annotations,
+                                     struct buf *storage)
+{
+    if (message_encoding_of(header) == MESSAGE_AMQP09) {
+        return message_headers_of(header);
+    }
+    const struct amqp10_value original = amqp10_find(annotations, CONVERT_ORIGINAL);
+    struct content_properties p;
+    return original_read_properties(&original, storage, &p) ? p.headers : span_of(NULL, 0);
+}
+
 // `offset` is empty unless the message comes from a stream.
-static void put_annotations(struct buf *to, const struct amqp10_value *stored, struct span offset,
-                            struct span stream)
+static void put_annotations(struct buf *to, const struct amqp10_value *stored, struct span headers,
+                            struct span offset, struct span stream)
 {
     amqp10_put_descriptor(to, AMQP10_MESSAGE_ANNOTATIONS);
     const size_t at = amqp10_begin(to);
@@ -37,6 +50,8 @@ static void put_annotations(struct buf *to, const struct amqp10_value *stored, s
         amqp10_put_symbol(to, "x-stream-offset");
         amqp10_put(to, amqp10_number(AMQP10_LONG, reader_u64(&r)));
     }
+    const bool has_nested = convert_put_nested_annotation(to, headers);
+    pairs += has_nested;
     struct amqp10_items items = amqp10_items_of(stored);
     for (;;) {
         struct amqp10_value key, value;
@@ -46,6 +61,7 @@ static void put_annotations(struct buf *to, const struct amqp10_value *stored, s
             break;
         }
         if (!span_equal(key.bytes, span_str(CONVERT_ORIGINAL)) &&
+            !(has_nested && span_equal(key.bytes, span_str(CONVERT_NESTED))) &&
             !(offset.len > 0 && span_equal(key.bytes, span_str("x-stream-offset")))) {
             buf_span_bytes(to, encoded_key);
             buf_span_bytes(to, encoded_value);
@@ -98,7 +114,7 @@ struct span message_put_amqp10_head(const struct convert_message *m, const struc
     struct message_stream_form form = {.body = m->body};
     scratch->len = 0;
     if (offset.len == 0) {
-        message_put_for_stream(m, buffers, scratch, &form);
+        message_put_for_stream(m, MESSAGE_STREAM_LOSSY, buffers, scratch, &form);
     }
     struct span front = buf_span(scratch);
     struct amqp10_sections sections;
@@ -114,7 +130,8 @@ struct span message_put_amqp10_head(const struct convert_message *m, const struc
         sections.annotations = take_section(&front, AMQP10_MESSAGE_ANNOTATIONS);
     }
     convert_put_amqp10_header(to, &sections.header, true, attempt->is_first, attempt->failures);
-    put_annotations(to, &sections.annotations, offset, m->routing_key);
+    const struct span headers = published_headers(m->header, &sections.annotations, &buffers->original);
+    put_annotations(to, &sections.annotations, headers, offset, m->routing_key);
     if (attempt->adds_subject && (is_amqp10 || !has_packed_properties(m->header))) {
         const struct amqp10_value key = amqp10_find(&sections.annotations, "x-routing-key");
         put_subject(to, front.len > 0 ? &front : &form.body,

@@ -62,10 +62,19 @@ struct span message_amqp10_group_id(struct span header, struct span body);
 // Converts the message to AMQP 0-9-1, unless that is its encoding. The result may point into `buffers`.
 void message_convert(struct convert_message *m, struct convert_buffers *buffers);
 // Finds the own header and the body with which a delivered message was published. Returns false unless it was
-// published in this tagged encoding. For AMQP 1.0 it is also true of every message from a stream.
-bool message_find_original(struct span header, struct span body, uint8_t encoding, struct span *own_header,
-                           struct span *own_body);
+// published in this tagged encoding. For AMQP 1.0 it is also true of every message from a stream. The result
+// may point into `storage`, which is overwritten.
+bool message_find_original(struct span header, struct span body, uint8_t encoding, struct buf *storage,
+                           struct span *own_header, struct span *own_body);
+// Whether these bytes of a stream keep the properties with which they were published in AMQP 0-9-1. Whoever
+// passes such a message on loses nothing by converting it, and must do so, since only a stream may hold them.
+bool message_keeps_properties(struct span stored);
 
+enum message_stream_rules {
+    MESSAGE_STREAM_LOSSY,  // Without FEATURE_NESTED_STREAM_HEADERS: what AMQP 1.0 has no place for is
+                           // dropped.
+    MESSAGE_STREAM_EXACT,
+};
 // What follows `head` in the AMQP 1.0 message that a stream stores, and the message's filter value.
 struct message_stream_form {
     struct span body, body_more;
@@ -73,10 +82,11 @@ struct message_stream_form {
     bool has_filter;
 };
 // Appends the start of that message to `head`. An AMQP 1.0 message only gains annotations. Any other is
-// converted, because stream clients read the stored bytes, and a tagged one keeps its original in an
-// annotation. The result may point into `buffers`.
-void message_put_for_stream(const struct convert_message *m, struct convert_buffers *buffers,
-                            struct buf *head, struct message_stream_form *out);
+// converted, because stream clients read the stored bytes, and keeps in an annotation what the conversion
+// would drop or change. The result may point into `buffers`.
+void message_put_for_stream(const struct convert_message *m, enum message_stream_rules rules,
+                            struct convert_buffers *buffers, struct buf *head,
+                            struct message_stream_form *out);
 
 // ---- properties ----
 

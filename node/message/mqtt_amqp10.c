@@ -15,17 +15,6 @@
 
 // ---- to AMQP 1.0 ----
 
-// A symbol holds nothing else.
-static bool is_ascii(struct span text)
-{
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.ptr[i] >= 0x80) {
-            return false;
-        }
-    }
-    return true;
-}
-
 // A dead letter is still answered on the exchange to which it was published.
 static void put_reply_address(struct buf *to, const struct convert_message *m, struct span headers,
                               struct span topic)
@@ -59,7 +48,7 @@ static void put_properties(struct buf *to, const struct convert_message *m,
     if (mqtt_properties_find(properties, MQTT_CORRELATION_DATA, &found)) {
         fields[AMQP10_CORRELATION_ID] = convert_read_id(found.bytes, AMQP10_BINARY, uuid);
     }
-    if (mqtt_properties_find(properties, MQTT_CONTENT_TYPE, &found) && is_ascii(found.bytes)) {
+    if (mqtt_properties_find(properties, MQTT_CONTENT_TYPE, &found) && convert_is_ascii(found.bytes)) {
         fields[AMQP10_CONTENT_TYPE] = amqp10_bytes(AMQP10_SYMBOL, found.bytes);
     }
     amqp10_fields_put(to, AMQP10_PROPERTIES, fields, AMQP10_PROPERTY_FIELDS);
@@ -77,7 +66,7 @@ static void put_other_headers(struct buf *to, struct span headers, struct span p
     for (struct span key; table_next(&entries, &key, &value);) {
         const bool is_property = (has_topic && span_equal(key, span_str(MQTT_REPLY_TOPIC_HEADER))) ||
                                  (has_correlation && span_equal(key, span_str(MQTT_CORRELATION_HEADER)));
-        if (!is_property && (!span_starts_with(key, "x-") || is_ascii(key))) {
+        if (!is_property && (!span_starts_with(key, "x-") || convert_is_ascii(key))) {
             table_put(to, key, &value);
         }
     }
@@ -214,7 +203,7 @@ static void read_annotations(const struct convert_message *stored, struct mqtt_m
     struct buf head = {0};
     struct message_stream_form form;
     struct amqp10_sections sections;
-    message_put_for_stream(stored, &buffers->converted, &head, &form);
+    message_put_for_stream(stored, MESSAGE_STREAM_LOSSY, &buffers->converted, &head, &form);
     if (amqp10_sections_read(buf_span(&head), &sections) == RC_OK) {
         put_user_properties(buffers, &sections.annotations, true);
     }

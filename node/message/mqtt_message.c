@@ -241,7 +241,8 @@ bool mqtt_message_of(const struct convert_message *stored, struct mqtt_message_b
 {
     struct convert_message m = *stored;
     struct span own_header, payload;
-    if (message_find_original(m.header, m.body, MESSAGE_MQTT, &own_header, &payload) &&
+    if (message_find_original(m.header, m.body, MESSAGE_MQTT, &buffers->converted.original, &own_header,
+                              &payload) &&
         mqtt_message_read(own_header, payload, out)) {
         // The topic holds unless dead-lettering has given the message another key.
         if (mqtt_topic_has_key(out->topic, m.routing_key, buffers->topic)) {

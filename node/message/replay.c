@@ -12,6 +12,7 @@ static const uint64_t TTL_MAX_MS = 315360000000;  // Ten years, as for a publish
 
 void replay_buffers_deinit(struct replay_buffers *b)
 {
+    buf_deinit(&b->original);
     buf_deinit(&b->own);
     buf_deinit(&b->header);
     buf_deinit(&b->moved);
@@ -34,11 +35,14 @@ void replay_keep_encoding(struct stored_message *m, struct span stored, struct r
     if (amqp10_sections_read(stored, &sections) != RC_OK || sections.body.len == 0) {
         return;  // A client of the stream protocol may have stored any bytes.
     }
+    if (message_keeps_properties(stored)) {
+        return;
+    }
     const struct span properties = m->header;
     struct span own, payload;
     m->header = join_header(&b->header, MESSAGE_AMQP10, span_str(""), properties);
     m->body = stored;
-    if (message_find_original(m->header, stored, MESSAGE_MQTT, &own, &payload)) {
+    if (message_find_original(m->header, stored, MESSAGE_MQTT, &b->original, &own, &payload)) {
         m->header = join_header(&b->header, MESSAGE_MQTT, own, properties);
         m->body = payload;
     }

@@ -7,7 +7,7 @@
 
 // Holds the result of a call until the next one. It starts zeroed.
 struct replay_buffers {
-    struct buf own, header, moved, annotations, mark, marked;
+    struct buf original, own, header, moved, annotations, mark, marked;
 };
 void replay_buffers_deinit(struct replay_buffers *b);
 

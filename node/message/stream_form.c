@@ -3,9 +3,11 @@
 // (docs/internals/formats.md).
 //
 // Clients of the stream protocol receive chunks as they lie on disk, so every stored message is AMQP 1.0.
+#include "node/base/base64.h"
 #include "node/base/limits.h"
 #include "node/message/convert_values.h"
 #include "node/message/header.h"
+#include "node/message/original.h"
 #include "proto/amqp10/sections.h"
 
 // ---- AMQP 1.0 ----
@@ -122,31 +124,45 @@ static void put_amqp10(const struct convert_message *m, struct convert_buffers *
 
 // ---- other encodings ----
 
-// The value of CONVERT_ORIGINAL. The body is left out if the data section has the same bytes. A message that
-// would become too large with a second body keeps no original.
+// Most messages come back from the conversion as they were, and are stored as RabbitMQ stores them.
+static void put_amqp09(const struct convert_message *m, enum message_stream_rules rules, struct buf *head,
+                       struct message_stream_form *out)
+{
+    struct buf original = {0};
+    struct content_properties p;
+    message_properties_of(m->header, &p);
+    if (rules == MESSAGE_STREAM_EXACT && original_is_needed(&p)) {
+        original_put(&original, &(struct original){MESSAGE_AMQP09, m->header, .has_body = false}, rules);
+    }
+    *out = (struct message_stream_form){.body = m->body, .body_more = m->body_more};
+    out->has_filter = convert_to_amqp10_with(m, buf_span(&original), head, &out->filter);
+    buf_deinit(&original);
+}
+
+// The body is left out if the data section has the same bytes. A message that would become too large with a
+// second body keeps no original.
 static void put_original(struct buf *to, const struct convert_message *m,
-                         const struct convert_message *converted)
+                         const struct convert_message *converted, enum message_stream_rules rules)
 {
     struct content_properties p;
     message_properties_of(converted->header, &p);
-    const bool has_body =
-        !span_equal(m->body, converted->body) || span_equal(p.type, span_str(CONVERT_ENCODED_TYPE));
-    if (has_body && m->body.len + converted->body.len > LIMIT_MESSAGE_BYTES_MAX) {
-        return;
+    const struct original original = {message_encoding_of(m->header), message_own_header(m->header),
+                                      .body = m->body,
+                                      .has_body = !span_equal(m->body, converted->body) ||
+                                                  span_equal(p.type, span_str(CONVERT_ENCODED_TYPE))};
+    if (!original.has_body ||
+        BASE64_TEXT_BYTES(m->body.len) + converted->body.len <= LIMIT_MESSAGE_BYTES_MAX) {
+        original_put(to, &original, rules);
     }
-    buf_u8(to, message_encoding_of(m->header));
-    buf_str32(to, message_own_header(m->header));
-    buf_u8(to, has_body);
-    buf_span_bytes(to, has_body ? m->body : span_of(NULL, 0));
 }
 
-void message_put_for_stream(const struct convert_message *m, struct convert_buffers *buffers,
-                            struct buf *head, struct message_stream_form *out)
+void message_put_for_stream(const struct convert_message *m, enum message_stream_rules rules,
+                            struct convert_buffers *buffers, struct buf *head,
+                            struct message_stream_form *out)
 {
     const uint8_t encoding = message_encoding_of(m->header);
     if (encoding == MESSAGE_AMQP09) {
-        *out = (struct message_stream_form){.body = m->body, .body_more = m->body_more};
-        out->has_filter = convert_to_amqp10(m, head, &out->filter);
+        put_amqp09(m, rules, head, out);
         return;
     }
     if (encoding == MESSAGE_AMQP10) {
@@ -156,7 +172,7 @@ void message_put_for_stream(const struct convert_message *m, struct convert_buff
     struct convert_message converted = *m;
     message_convert(&converted, buffers);
     struct buf original = {0};
-    put_original(&original, m, &converted);
+    put_original(&original, m, &converted, rules);
     *out = (struct message_stream_form){.body = converted.body};
     const struct message_encoding *e = encoding_find(encoding);
     if (e && e->put_amqp10) {
@@ -169,8 +185,8 @@ void message_put_for_stream(const struct convert_message *m, struct convert_buff
     buf_deinit(&original);
 }
 
-bool message_find_original(struct span header, struct span body, uint8_t encoding, struct span *own_header,
-                           struct span *own_body)
+bool message_find_original(struct span header, struct span body, uint8_t encoding, struct buf *storage,
+                           struct span *own_header, struct span *own_body)
 {
     assert(encoding != MESSAGE_AMQP09);
     if (message_encoding_of(header) == encoding) {
@@ -182,11 +198,27 @@ bool message_find_original(struct span header, struct span body, uint8_t encodin
     if (message_encoding_of(header) != MESSAGE_AMQP10 || amqp10_sections_read(body, &sections) != RC_OK) {
         return false;
     }
-    const struct amqp10_value original = amqp10_find(&sections.annotations, CONVERT_ORIGINAL);
-    struct reader r = reader_of(original.bytes);
-    const uint8_t tag = reader_u8(&r);
-    *own_header = reader_str32(&r);
-    *own_body = reader_u8(&r) ? reader_span(&r, reader_left(&r)) : sections.data;
+    const struct amqp10_value value = amqp10_find(&sections.annotations, CONVERT_ORIGINAL);
+    struct original original;
+    if (!original_read(&value, storage, &original) || original.encoding != encoding) {
+        return false;
+    }
+    *own_header = original.own_header;
+    *own_body = original.has_body ? original.body : sections.data;
     const struct message_encoding *e = encoding_find(encoding);
-    return !r.is_bad && tag == encoding && e && e->is_valid && e->is_valid(*own_header, *own_body);
+    return e && e->is_valid && e->is_valid(*own_header, *own_body);
+}
+
+bool message_keeps_properties(struct span stored)
+{
+    struct amqp10_sections sections;
+    if (amqp10_sections_read(stored, &sections) != RC_OK) {
+        return false;
+    }
+    const struct amqp10_value value = amqp10_find(&sections.annotations, CONVERT_ORIGINAL);
+    struct buf storage = {0};
+    struct content_properties p;
+    const bool is_kept = original_read_properties(&value, &storage, &p);
+    buf_deinit(&storage);
+    return is_kept;
 }

@@ -18,6 +18,7 @@ from warren import Cluster
 
 RECORDED = json.loads(Path(__file__).with_name("conversion.json").read_text())
 ORIGINAL = "message-annotations x-opt-warren-original"
+NESTED = "message-annotations x-opt-nested-headers"
 FIRST = stream_filter("rabbitmq:stream-offset-spec", "first")
 # A decoder and an encoder would change these: a symbolic descriptor, wide forms of small values, a decimal,
 # a NaN with a payload, trailing nulls and a footer.
@@ -47,6 +48,15 @@ def with_intended_differences(case, fields):
         if message == "every property" and publisher in ("AMQP 1.0", "stream"):
             fields |= {"flag": "true", "ubyte": "200", "short": "-300", "uint": "7"}
         fields = {name: text for name, text in fields.items() if "\0" not in text}
+    if (publisher, message) == ("AMQP 0-9-1", "every property"):
+        if consumer.startswith("to AMQP 1.0"):
+            fields[NESTED] = "map [symbol b'array', list [int 1], symbol b'table', map [symbol b'a', int 1]]"
+        if consumer == "to AMQP 0-9-1 from a stream":  # It gets what it would from a queue.
+            fields |= RECORDED[case.removesuffix(" from a stream")]
+        if consumer == "to STOMP from a stream":
+            del fields["binary"]
+    if message == "every property" and publisher == "MQTT" and consumer == "to STOMP from a stream":
+        fields["x-correlation-id"] = "correlation"
     if (publisher, message) == ("MQTT", "not ASCII"):
         fields |= {"to STOMP": {"content-type": "tèxt"},
                    "to AMQP 0-9-1": {"content_type": "'tèxt'"}}.get(consumer, {})
@@ -59,7 +69,7 @@ def test_every_pair_of_protocols_converts_as_recorded(node, queue_type):
     seen = conversion.observe(ports, "/", queue_type)
     assert seen.keys() == RECORDED.keys()
     for case, fields in seen.items():
-        if case.startswith("MQTT") and case.endswith("to stream from a stream"):
+        if case.startswith(("MQTT", "AMQP 0-9-1, every property")) and case.endswith("to stream from a stream"):
             del fields[ORIGINAL]
         assert fields == with_intended_differences(case, RECORDED[case]), case
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/message proto/mqtt proto/amqp10 proto/amqp09 node/base
 // Any bytes as a message in a stream, and as AMQP 0-9-1 properties. Converting either must give something
-// valid in the other format, and converting that back must keep the body.
+// valid in the other format, and converting that back must keep the properties and the body.
 #include "node/message/annotate.h"
 #include "node/message/mqtt_message.h"
 #include "proto/amqp09/content.h"
@@ -24,9 +24,54 @@ static void read_checked(struct span stored, struct convert_buffers *buffers, st
 
 static void store(const struct convert_message *m, struct buf *stored)
 {
-    struct span filter;
-    convert_to_amqp10(m, stored, &filter);
-    buf_span_bytes(stored, m->body);
+    struct convert_buffers buffers = {0};
+    struct message_stream_form form;
+    message_put_for_stream(m, MESSAGE_STREAM_EXACT, &buffers, stored, &form);
+    buf_span_bytes(stored, form.body);
+    convert_buffers_deinit(&buffers);
+}
+
+// Encodes a value anew, since a boolean and a long have several encodings.
+static void put_normal(struct buf *to, const struct table_value *v)
+{
+    if (v->type != TABLE_ARRAY && v->type != TABLE_TABLE) {
+        array_put(to, v);
+        return;
+    }
+    buf_u8(to, v->type);
+    struct table_reader items =
+        v->type == TABLE_TABLE ? table_reader_of(v->bytes) : array_reader_of(v->bytes);
+    struct span key = {0};
+    for (struct table_value item; table_next(&items, v->type == TABLE_TABLE ? &key : NULL, &item);) {
+        buf_str8(to, key);
+        put_normal(to, &item);
+    }
+    buf_u8(to, 0);
+}
+
+// Leaves out what a stream adds, and what a session removes before it publishes.
+static void put_comparable(struct buf *to, struct span header)
+{
+    static const char *const without[] = {"x-stream-offset", "x-opt-warren-original"};
+    struct content_properties p;
+    struct buf sorted = {0};
+    message_properties_of(header, &p);
+    table_put_sorted(&sorted, p.headers, without, 2);
+    put_normal(to, &(struct table_value){.type = TABLE_TABLE, .bytes = buf_span(&sorted)});
+    p.delivery_mode = p.flags & PROPERTY_DELIVERY_MODE ? p.delivery_mode : 1;
+    p.flags = (uint16_t)((p.flags | PROPERTY_DELIVERY_MODE) & ~(PROPERTY_HEADERS | PROPERTY_UNUSED));
+    content_properties_put(to, &p);
+    buf_deinit(&sorted);
+}
+
+static void check_same_properties(struct span published, struct span delivered)
+{
+    struct buf before = {0}, after = {0};
+    put_comparable(&before, published);
+    put_comparable(&after, delivered);
+    assert(span_equal(buf_span(&before), buf_span(&after)));
+    buf_deinit(&before);
+    buf_deinit(&after);
 }
 
 static void round_trip(const struct convert_message *m)
@@ -40,6 +85,7 @@ static void round_trip(const struct convert_message *m)
     struct convert_message back;
     read_checked(buf_span(&stored), &buffers, &back);
     assert(span_equal(back.routing_key, m->routing_key));
+    check_same_properties(m->header, back.header);
     // A body of type "amqp-1.0" that consists of data sections is unwrapped.
     assert(span_equal(back.body, m->body) || span_equal(sections.body, m->body));
     convert_buffers_deinit(&buffers);
@@ -53,8 +99,8 @@ static void store_tagged(struct span message)
     struct convert_buffers buffers = {0};
     struct message_stream_form form;
     message_header_begin(&header, MESSAGE_AMQP10, span_of(NULL, 0));
-    message_put_for_stream(&(struct convert_message){.header = buf_span(&header), .body = message}, &buffers,
-                           &stored, &form);
+    message_put_for_stream(&(struct convert_message){.header = buf_span(&header), .body = message},
+                           MESSAGE_STREAM_EXACT, &buffers, &stored, &form);
     buf_span_bytes(&stored, form.body);
     struct amqp10_sections before, after;
     if (amqp10_sections_read(message, &before) == RC_OK) {
@@ -69,8 +115,8 @@ static void store_tagged(struct span message)
         &for_mqtt, &converted);
     assert(has_topic && mqtt_properties_check(converted.properties, MQTT_IN_MESSAGE) == MQTT_SUCCESS);
     struct span own_header, own_body;
-    const bool is_found =
-        message_find_original(buf_span(&header), message, UINT8_MAX, &own_header, &own_body);
+    const bool is_found = message_find_original(buf_span(&header), message, UINT8_MAX, &buffers.original,
+                                                &own_header, &own_body);
     assert(!is_found);
     convert_buffers_deinit(&buffers);
     buf_deinit(&header);
@@ -127,6 +173,10 @@ static void fuzz_valid(struct buf *to, struct rng *rng)
     const size_t at = table_begin_table(&headers, "x-nested");
     table_put_bool(&headers, "flag", true);
     table_end(&headers, at);
+    const size_t list = table_begin_array(&headers, rng_below(rng, 2) ? "list" : "x-list");
+    array_put(&headers,
+              &(struct table_value){.type = TABLE_TIMESTAMP, .u = rng_next(rng) >> rng_below(rng, 64)});
+    table_end(&headers, list);
     content_properties_put(&raw, &(struct content_properties){
                                      .flags = (uint16_t)(rng_next(rng) & ~(uint64_t)PROPERTY_UNUSED),
                                      .headers = buf_span(&headers),

@@ -124,7 +124,7 @@ static void on_deliver(struct subscription *s, const struct queue_message *m)
     c->untaken_bytes += m->body.len;
     buf_printf(&c->conn.out, "MESSAGE %llu ", (unsigned long long)m->number);
     struct span id, hex;
-    if (message_find_original(m->header, m->body, SAMPLE_TAG, &id, &hex)) {
+    if (message_find_original(m->header, m->body, SAMPLE_TAG, &c->service->converted.original, &id, &hex)) {
         buf_printf(&c->conn.out, "%.*s %.*s", SPAN_TEXT(id), SPAN_TEXT(hex));
     } else {
         struct queue_message storage;

@@ -245,3 +245,22 @@ def test_a_stream_goes_on_after_a_forced_boot_of_one_node():
         amqp_write(cluster, "n2", "forced", [b"after"])
         assert bodies_on(cluster, "n2", "forced", 2) == [b"forced-before", b"after"]
         wait_until(lambda: len(cluster.json("n2", "stream_status", "forced")) == 1)
+
+
+def test_consumers_counts_the_readers_of_other_replicas_after_a_failover(cluster):
+    with connect(cluster) as client:
+        stream = new_stream(client)
+        client.write(0, 1, [b"first"])
+    leader = leader_of(cluster, stream)
+    first, second = others(leader)
+    with connect(cluster, first) as one, connect(cluster, second) as two:
+        for reader in (one, two):
+            assert reader.subscribe(0, stream) == Code.OK
+            reader.next_chunk()
+        cluster.do("kill", leader)
+        wait_until(lambda: cluster.leader(first, stream) in (first, second), "a new leader")
+        try:
+            wait_until(lambda: cluster.queue_row(first, stream, "consumers")["consumers"] == 2, "both readers")
+        finally:
+            cluster.do("start", leader)
+            cluster.do("await", leader)

@@ -48,7 +48,7 @@ static struct link_message form_of(const struct link_end *end, const struct queu
     const struct queue_message *shown =
         keeps_encoding && !is_log ? m : queue_message_converted(m, &ends->received, &storage);
     struct link_message out = {shown->exchange, shown->routing_key, shown->header, .body = shown->body};
-    if (keeps_encoding && is_log && end_is_amqp10_message(m->body)) {
+    if (keeps_encoding && is_log && end_is_amqp10_message(m->body) && !message_keeps_properties(m->body)) {
         ends->received_header.len = 0;
         message_header_begin(&ends->received_header, MESSAGE_AMQP10, span_of(NULL, 0));
         buf_span_bytes(&ends->received_header, out.header);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The headers of SEND as AMQP 0-9-1 properties, and those properties as the headers of MESSAGE.
 #include "node/base/escape.h"
+#include "node/base/utf8.h"
 #include "node/message/text_properties.h"
 #include "node/protocol/stomp/client.h"
 #include <inttypes.h>
@@ -103,7 +104,7 @@ static void put_table(struct stomp_client *c, const struct content_properties *p
         if (is_reserved(name) || is_shadowed(p, name)) {
             continue;
         }
-        if (v.type == TABLE_STRING) {
+        if (v.type == TABLE_STRING || (v.type == TABLE_BINARY && utf8_is_valid(v.bytes))) {
             stomp_put_header(&c->conn.out, c->version, name, v.bytes);
         } else if (v.type == TABLE_BOOL) {
             stomp_put_header(&c->conn.out, c->version, name, span_str(v.b ? "true" : "false"));

@@ -12,9 +12,9 @@ HEADER_VALUES = {
     "bool": True, "byte": ("b", -1), "ubyte": ("B", 200), "short": ("s", -2), "ushort": ("u", 3),
     "int": ("I", -4), "int2": ("I", 1000), "uint": ("i", 5), "uint0": ("i", 0), "long": ("l", 6),
     "long2": ("l", 1 << 40), "float": ("f", 1.5), "double": 2.5, "text": "ä", "not-utf8": b"\xff",
-    "nul": b"a\0b", "binary": ("x", b"raw"), "time": ("T", 1700000000), "void": None, "array": [1, "two"],
-    "table": {"inner": {"deep": [True]}},
+    "nul": b"a\0b", "time": ("T", 1700000000), "void": None,
 }
+NESTED_VALUES = {"array": [1, "two"], "table": {"inner": {"deep": [True]}}}
 AMQP10_VALUES = {
     "null": None, "bool": True, "ubyte": ("ubyte", 1), "ushort": ("ushort", 2), "uint": ("uint", 3),
     "ulong": ("ulong", 4), "byte": ("byte", -5), "short": ("short", -6), "int": ("int", -7), "long": -8,
@@ -131,21 +131,22 @@ def stream_amqp_filters(b):
 
 @scenario
 def stream_amqp_written(b):
+    """What RabbitMQ drops or changes, and Warren keeps, is in tests/streams/test_stream_headers.py."""
     c = declared(b)
     c.call(1, "exchange.declare", exchange="x~", type="fanout")
     c.call(1, "queue.bind", queue="s~", exchange="x~")
     everything = {
         "content_type": "text/plain", "content_encoding": "gzip", "delivery_mode": 2, "priority": 3,
         "correlation_id": "related", "reply_to": "a b/ä-_.", "expiration": "60000", "message_id": "id",
-        "timestamp": 1700000000, "type": "kind", "user_id": "guest", "app_id": "app", "cluster_id": "cluster",
+        "timestamp": 1700000000, "type": "kind", "user_id": "guest", "app_id": "app",
     }
     messages = [
         ({}, b""), (everything, b"body"), ({"delivery_mode": 1, "priority": 0, "headers": {}}, bytes(300)),
-        ({"message_id": UUID, "correlation_id": UUID.upper().replace("URN:UUID", "urn:uuid")}, b"m"),
+        ({"message_id": UUID, "correlation_id": UUID}, b"m"),
         ({"headers": HEADER_VALUES}, b"m"),
-        ({"headers": {f"x-{k}": v for k, v in HEADER_VALUES.items()}}, b"m"),
+        ({"headers": {f"x-{k}": v for k, v in (HEADER_VALUES | NESTED_VALUES).items()}}, b"m"),
         ({"headers": {"CC": ["copy"], "BCC": ["blind"], "long": "t" * 5000, "edge": "t" * 255}}, b"m"),
-        ({"headers": {"x-stream-offset": 77, "x-exchange": "forged", "x-death": [{"count": 1}]}}, b"m"),
+        ({"headers": {"x-stream-offset": 77}}, b"m"),
         ({"type": "amqp-1.0"}, amqp10.section("amqp-value", "text")),
     ]
     c.is_quiet = True

@@ -215,3 +215,13 @@ def test_elections_on_both_sites_shift_no_offset_and_the_gap_is_left_once(cluste
             write(pair.standby, body)
         *copied, x, y = read(pair.standby, b"y")
         assert copied == before and (x[0], y[0]) == (10000000019, 10000000020)
+
+
+def test_the_copy_has_headers_that_are_arrays_or_tables(pair):
+    headers = {"list": [1, None], "table": {"inner": ["a"]}}
+    pair.primary.queue("stream", kind="stream")
+    pair.follow()
+    pair.primary.publish("", "stream", b"nested", headers=headers)
+    pair.promote()
+    [(_, properties, _)] = pair.standby.read("stream", 1)
+    assert properties.headers == headers | {"x-stream-offset": 0}

@@ -111,6 +111,22 @@ START_TEST(a_decimal_becomes_a_double_and_a_false_uuid_stays_text)
 }
 END_TEST
 
+START_TEST(a_decimal_keeps_its_sign_and_a_time_does_not_overflow)
+{
+    const uint64_t nanoseconds = 1700000000000000000;
+    table_put(&table, span_str("debt"),
+              &(struct table_value){.type = TABLE_DECIMAL, .decimal = {1, (uint32_t)-15}});
+    table_put_timestamp(&table, "when", nanoseconds);
+    content_properties_put(&raw, &(struct content_properties){.flags = PROPERTY_HEADERS | PROPERTY_TIMESTAMP,
+                                                              .headers = buf_span(&table),
+                                                              .timestamp = nanoseconds});
+    round_trip(buf_span(&raw));
+    ck_assert_double_eq(header(properties.headers, "debt").f64, -1.5);
+    ck_assert_uint_eq(header(properties.headers, "when").u, nanoseconds);
+    ck_assert(!(properties.flags & PROPERTY_TIMESTAMP));
+}
+END_TEST
+
 START_TEST(the_type_amqp_1_0_with_another_body_is_stored_as_data)
 {
     content_properties_put(
@@ -176,6 +192,7 @@ int main(void)
     tcase_add_test(t, values_that_a_table_cannot_hold_are_left_out);
     tcase_add_test(t, deep_nesting_is_cut_to_what_a_table_allows);
     tcase_add_test(t, a_decimal_becomes_a_double_and_a_false_uuid_stays_text);
+    tcase_add_test(t, a_decimal_keeps_its_sign_and_a_time_does_not_overflow);
     tcase_add_test(t, the_type_amqp_1_0_with_another_body_is_stored_as_data);
     tcase_add_test(t, a_dead_lettered_message_keeps_its_deaths);
     tcase_add_loop_test(t, the_usual_header_is_what_its_fields_encode_to, 0, 2);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/message proto/mqtt proto/amqp09 proto/amqp10 node/base
 // Tagged headers: their layout, what the broker reads and changes in them, and conversion.
+#include "node/base/base64.h"
 #include "node/message/message_amqp10.h"
 #include "node/message/mqtt_message.h"
 #include "proto/amqp09/table.h"
@@ -117,7 +118,7 @@ static struct buf stream_form(struct span tagged_header, struct span body, struc
 {
     struct buf stored = {0};
     const struct convert_message m = {span_str("ex"), span_str("key"), tagged_header, .body = body};
-    message_put_for_stream(&m, &buffers, &stored, form);
+    message_put_for_stream(&m, MESSAGE_STREAM_EXACT, &buffers, &stored, form);
     buf_span_bytes(&stored, form->body);
     return stored;
 }
@@ -167,13 +168,20 @@ END_TEST
 START_TEST(an_original_has_the_documented_layout_and_no_second_copy_of_the_same_body)
 {
     static const uint8_t expected[] = {UNKNOWN_TAG, 3, 0, 0, 0, 'o', 'w', 'n', 0};
+    const enum message_stream_rules rules = _i ? MESSAGE_STREAM_EXACT : MESSAGE_STREAM_LOSSY;
+    const struct convert_message m = {.header = tagged(UNKNOWN_TAG), .body = span_str("body")};
     struct message_stream_form form;
-    struct buf stored = stream_form(tagged(UNKNOWN_TAG), span_str("body"), &form);
+    struct buf stored = {0};
+    message_put_for_stream(&m, rules, &buffers, &stored, &form);
+    buf_span_bytes(&stored, form.body);
+    char text[BASE64_TEXT_BYTES(sizeof(expected))];
+    base64_write(span_of(expected, sizeof(expected)), text);
     struct amqp10_sections s;
     ck_assert_int_eq(amqp10_sections_read(buf_span(&stored), &s), RC_OK);
     ck_assert(span_equal(s.data, span_str("body")));
-    ck_assert(span_equal(amqp10_find(&s.annotations, "x-opt-warren-original").bytes,
-                         span_of(expected, sizeof(expected))));
+    const struct amqp10_value original = amqp10_find(&s.annotations, "x-opt-warren-original");
+    ck_assert_int_eq(original.type, _i ? AMQP10_STRING : AMQP10_BINARY);
+    ck_assert(span_equal(original.bytes, _i ? span_str(text) : span_of(expected, sizeof(expected))));
     buf_deinit(&stored);
 }
 END_TEST
@@ -235,7 +243,7 @@ int main(void)
     tcase_add_test(c, a_death_changes_only_the_properties_and_survives_conversion);
     tcase_add_test(c, a_message_from_a_stream_gets_its_properties_from_its_body);
     tcase_add_loop_test(c, a_stream_keeps_what_only_amqp_1_0_can_hold, 0, 2);
-    tcase_add_test(c, an_original_has_the_documented_layout_and_no_second_copy_of_the_same_body);
+    tcase_add_loop_test(c, an_original_has_the_documented_layout_and_no_second_copy_of_the_same_body, 0, 2);
     tcase_add_loop_test(c, a_damaged_header_from_a_peer_is_still_delivered, 0, 3);
     return suite_run("message_encoding", c);
 }
