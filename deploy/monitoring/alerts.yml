@@ -151,6 +151,13 @@ groups:
         annotations:
           summary: "{{ $value }} queues have collected messages for MQTT clients that have been offline for days."
           description: "`warrenctl doctor` names them. `warrenctl clear_mqtt_sessions` ends the sessions of clients that will not return."
+      - alert: WarrenStreamConsumersMissMessages
+        expr: max by (job, check) (warren_doctor_check_findings{check=~"offset_passed|offset_at_risk"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "In {{ $value }} streams, retention has passed a stored offset or is about to ({{ $labels.check }})."
+          description: "`warrenctl doctor` names each consumer. Start it or raise the retention. If it is gone for good, run `warrenctl delete_offset`."
       - alert: WarrenOldMessages
         expr: max by (job) (warren_queue_oldest_message_age_seconds) > 3600
         for: 10m

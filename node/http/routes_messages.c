@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes that browse, find, delete, move and replay messages (docs/reference/browse-and-redrive.md), list
-// message groups, and set a stored offset.
+// message groups, and set or delete a stored offset.
 #include "node/http/route.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
@@ -118,5 +118,7 @@ const struct http_route http_message_routes[] = {
     {"GET", "messages/:vhost", run, "find_messages",
      .inputs = "--queue_pattern --cursor --truncate --reason " CONTENT},
     {"POST", "queues/:vhost/:name/offsets", run, "set_offset", .inputs = "name reference offset"},
+    {"DELETE", "queues/:vhost/:name/offsets/:reference", route_change, "delete_offset",
+     .inputs = "name reference"},
     {0},
 };

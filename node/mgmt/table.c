@@ -25,6 +25,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_doctor_ops) \
     X(mgmt_silence_ops) \
     X(mgmt_local_clients_ops) \
+    X(mgmt_local_offsets_ops) \
     X(mgmt_loop_turn_ops) \
     X(mgmt_local_health_ops) \
     X(mgmt_check_ops) \
@@ -83,6 +84,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_recover_ops) \
     X(mgmt_stream_ops) \
     X(mgmt_set_offset_ops) \
+    X(mgmt_delete_offset_ops) \
     X(mgmt_event_ops) \
     X(mgmt_trace_ops) \
     X(mgmt_trace_file_ops) \

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The rows that come from a leader's measures (queue_measure.h): the age of a queue's oldest message, the
-// timestamp of its head, and its consumer capacity.
+// timestamp of its head, its consumer capacity, and the lags of a stream's stored offsets.
 //
 // The times stand only in the messages, and the head of a backlog is usually on disk. Asking for them starts
 // a read on another thread, which leaves the message cache alone. Such queues are asked again after all
@@ -32,7 +32,8 @@ static enum table age_table(enum queue_type type)
     return queue_type_traits(type)->has_chunks ? TABLE_STREAM_AGES : TABLE_QUEUE_AGES;
 }
 
-static uint64_t wanted_times(const struct scrape *s, enum queue_type type)
+// The measures that may have to be read from disk.
+static uint64_t wanted_reads(const struct scrape *s, enum queue_type type)
 {
     uint64_t wanted = 0;
     if (s->tables[age_table(type)].is_wanted) {
@@ -41,11 +42,31 @@ static uint64_t wanted_times(const struct scrape *s, enum queue_type type)
     if (s->tables[TABLE_QUEUE_HEADS].is_wanted) {
         wanted |= MEASURE_BIT(MEASURE_HEAD_TIMESTAMP);
     }
+    if (queue_type_traits(type)->has_chunks && s->tables[TABLE_OFFSET_LAG].is_wanted) {
+        wanted |= MEASURE_BIT(MEASURE_STORED_OFFSETS);
+    }
     return wanted;
 }
 
-static void add_times(struct scrape *s, const struct replica_name *n, const struct queue_measures *m)
+static void add_offsets(struct scrape *s, const struct replica_name *n, const struct queue_measures *m)
 {
+    const uint64_t count =
+        m->known & MEASURE_BIT(MEASURE_STORED_OFFSETS) ? m->values[MEASURE_STORED_OFFSETS] : 0;
+    if (count > 0) {
+        add_queue_row(s, TABLE_OFFSET_LAG, n, &m->stored_offsets[0].lag);
+    }
+    struct rows *t = &s->tables[TABLE_STORED_OFFSETS];
+    for (uint64_t i = 0; i < count && t->is_wanted; i++) {
+        const struct queue_stored_offset *o = &m->stored_offsets[i];
+        label_queue(t, n->vhost, n->name);
+        rows_label(t, "reference", o->reference);
+        rows_add(t, (uint64_t[OFFSET_COLUMNS]){[OFFSET_LAG] = o->lag, [OFFSET_MISSED] = o->missed});
+    }
+}
+
+static void add_reads(struct scrape *s, const struct replica_name *n, const struct queue_measures *m)
+{
+    add_offsets(s, n, m);
     if (m->known & MEASURE_BIT(MEASURE_OLDEST_AGE_MS)) {
         add_queue_row(s, age_table(n->type), n, &(uint64_t){m->values[MEASURE_OLDEST_AGE_MS] * 1000});
     }
@@ -81,14 +102,15 @@ static void remember(struct scrape *s, const struct replica_name *n)
 static enum rc measure(const struct scrape *s, const struct replica_name *n, struct queue_measures *out)
 {
     const struct mgmt_config *c = &s->mgmt->config;
-    const uint64_t wanted = MEASURES_COUNTED | wanted_times(s, n->type);
+    const uint64_t wanted = MEASURES_COUNTED | wanted_reads(s, n->type);
     return queue_measure(c->queues(c->ctx, s->worker), n->type, n->group, wanted, out);
 }
 
 void collect_measures(struct scrape *s, const struct replica_name *n, bool is_empty,
                       struct queue_measures *out)
 {
-    if (queue_type_traits(n->type)->has_driver && !s->tables[age_table(n->type)].is_wanted) {
+    if (queue_type_traits(n->type)->has_driver && !s->tables[age_table(n->type)].is_wanted &&
+        !(wanted_reads(s, n->type) & MEASURE_BIT(MEASURE_STORED_OFFSETS))) {
         out->known = 0;
         return;
     }
@@ -101,7 +123,7 @@ void collect_measures(struct scrape *s, const struct replica_name *n, bool is_em
     if (is_empty) {
         queue_measures_set(out, MEASURE_OLDEST_AGE_MS, 0);
     }
-    add_times(s, n, out);
+    add_reads(s, n, out);
 }
 
 // ---- Waiting for the reads ----
@@ -136,7 +158,7 @@ static bool ask_next(void *arg)
     if (is_being_read(rc) && !s->cold.is_last_round) {
         return rc == RC_PENDING;  // A worker that is busy can start no further read in this round.
     }
-    add_times(s, &n, &m);
+    add_reads(s, &n, &m);
     q->is_done = true;
     s->cold.left--;
     retry_reset(&s->cold.retry);

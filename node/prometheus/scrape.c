@@ -41,6 +41,8 @@ static const struct {
     [TABLE_STREAM_EPOCHS] = {1},
     [TABLE_STREAM_LAG] = {1, true, true},
     [TABLE_CONSUMER_LAG] = {1, true, true},
+    [TABLE_OFFSET_LAG] = {1, true, true},
+    [TABLE_STORED_OFFSETS] = {OFFSET_COLUMNS},
     [TABLE_CONNECTIONS] = {CONNECTION_COLUMNS, true},
     [TABLE_CHANNELS] = {CHANNEL_COLUMNS, true},
     [TABLE_EXCHANGES] = {1, true},

@@ -244,6 +244,12 @@ static const struct series all[] = {
     GAUGE("rabbitmq_stream_segments", STREAM_SEGMENTS, 0, "queue_metrics", "Segment files of the stream."),
     GAUGE("rabbitmq_stream_consumer_max_offset_lag", CONSUMER_LAG, 0, "stream_consumer_metrics",
           "Offsets that the stream's slowest subscription on this node has yet to read."),
+    GAUGE("warren_stream_stored_offset_max_lag", OFFSET_LAG, 0, "stream_consumer_metrics",
+          "The largest lag of the stream's stored offsets, whether or not their consumers run."),
+    GAUGE("warren_stream_stored_offset_lag", STORED_OFFSETS, OFFSET_LAG, "stream_consumer_metrics",
+          "The lag of a stored offset. Each stream shows the 20 that are furthest behind."),
+    GAUGE("warren_stream_stored_offset_missed", STORED_OFFSETS, OFFSET_MISSED, "stream_consumer_metrics",
+          "The part of that lag that retention has removed."),
     COUNTER("rabbitmq_queue_messages_published_total", QUEUE_FLOWS, METRIC_PUBLISH,
             "channel_queue_exchange_metrics", "Messages that this node published, dead-lettered or moved to the queue."),
     COUNTER("rabbitmq_queue_exchange_messages_published_total", QUEUE_FLOWS, METRIC_PUBLISH,
@@ -330,7 +336,7 @@ static bool is_shown(const struct scrape *s, const struct series *series)
     }
     const bool has_total = t != TABLE_QUEUE_INFO && t != TABLE_QUEUE_DROPS && t != TABLE_QUEUE_DEATHS &&
                            t != TABLE_QUEUE_RATES && t != TABLE_STREAM_EPOCHS && t != TABLE_STREAM_AGES &&
-                           t != TABLE_QUEUE_HEADS &&
+                           t != TABLE_QUEUE_HEADS && t != TABLE_STORED_OFFSETS &&
                            !(t == TABLE_QUEUE_CAPACITIES && series->column == CAPACITY_OF_QUEUE);
     return t != TABLE_VHOSTS && t != TABLE_BINDINGS &&
            (s->endpoint == SCRAPE_PER_OBJECT || (s->endpoint == SCRAPE_AGGREGATED && has_total));

@@ -30,6 +30,9 @@ enum queue_measure {
     MEASURE_PRIORITIES,  // This and the next have theirs in `parts`, by priority and by node.
     MEASURE_READERS,
     MEASURE_IDS_IN_DOUBT,
+    // The number of `stored_offsets`. Below FEATURE_STORED_OFFSET_LAGS a follower gives it too, if nothing
+    // else is wanted.
+    MEASURE_STORED_OFFSETS,
     QUEUE_MEASURES,
 };
 #define MEASURE_BIT(measure) (UINT64_C(1) << (measure))
@@ -38,10 +41,22 @@ enum queue_measure {
     (MEASURE_BIT(MEASURE_CAPACITY) | MEASURE_BIT(MEASURE_DISK_READS) | MEASURE_BIT(MEASURE_DISK_WRITES))
 enum { QUEUE_CAPACITY_FULL = 1000000, QUEUE_CAPACITY_NONE, QUEUE_MEASURE_PARTS_MAX = 256 };
 
+enum { QUEUE_STORED_OFFSETS_MAX = 20 };  // Of one stream: those that are furthest behind.
+
+// What a consumer has stored in a stream (docs/reference/streams.md).
+struct queue_stored_offset {
+    struct span reference;
+    uint64_t offset;
+    uint64_t lag;     // The offsets from its next message through the last one.
+    uint64_t missed;  // How many of those retention has removed.
+};
+
 struct queue_measures {
     uint64_t known;  // The bits of those that this queue has. Nothing else is initialised.
     uint64_t values[QUEUE_MEASURES];
-    struct span consumer_tag;  // Borrowed.
+    struct span consumer_tag;                          // Borrowed.
+    const struct queue_stored_offset *stored_offsets;  // Borrowed; the one with the largest lag is first.
+    uint64_t safe_lag;  // With those: retention has passed a larger lag, or is about to.
     uint32_t parts_count;
     struct queue_measure_part {
         uint64_t key, count;

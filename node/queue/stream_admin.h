@@ -26,8 +26,14 @@ struct stream_tracked {
     struct span reference;
     bool is_offset;  // A stored offset; otherwise a publisher's sequence.
     uint64_t value;
+    uint64_t lag, missed;  // As in struct queue_stored_offset. Only stream_query_lags sets them.
 };
 typedef void stream_tracking_fn(void *ctx, enum rc rc, const struct stream_tracked *items, uint32_t count);
 // Lists the stored offsets and the publishers' sequences.
 struct stream_query *stream_query_tracking(struct stream_service *s, uint64_t stream,
                                            stream_tracking_fn *done, void *ctx);
+// The same, with the lag of each offset. It cannot be cancelled.
+void stream_query_lags(struct stream_service *s, uint64_t stream, stream_tracking_fn *done, void *ctx);
+// Deletes a stored offset, and answers when that is committed. It needs FEATURE_STORED_OFFSET_LAGS.
+struct stream_query *stream_delete_offset(struct stream_service *s, uint64_t stream, struct span reference,
+                                          stream_value_fn *done, void *ctx);

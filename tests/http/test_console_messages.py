@@ -212,6 +212,9 @@ def test_a_stream_is_read_and_replayed_and_its_stored_offset_is_set(page, api, c
     page.act("Set offset", reference=MARKUP, offset="1")
     page.find(f'{row(MARKUP)}/td[.="1"]')
     assert api.get("stream/%2F/log/tracking")["offsets"] == {MARKUP: 1}
+    page.find(f'{row(MARKUP)}/td[@data-label="Lag" and .="2"]')
+    page.act("Delete offset")
+    page.see("No consumer has stored an offset")
 
 
 def test_messages_move_out_of_a_paused_queue_and_later_ones_stay(page, api, cluster, channel):

@@ -205,6 +205,7 @@ restart_stream q1
 list_stream_tracking q1
 ? reset_offset --stream q1 --reference none
 set_offset q1 reader 0
+delete_offset q1 reader
 ? list_stream_group_consumers --stream q1 --reference none
 ? activate_stream_consumer --stream q1 --reference none
 add_super_stream super

@@ -157,12 +157,13 @@ def test_lists_are_sorted_cut_and_paged(cluster, api, vhost, client):
 def test_tracking_is_read_through_any_node(cluster, api, vhost, client):
     stream, odd = known_stream(api, vhost, client, {"initial-cluster-size": 1}), "a\0<b>"
     target = f"stream/{vhost}/{stream}/tracking"
-    assert api.get(target) == {"offsets": {}, "writers": {}}
+    assert api.get(target) == {"offsets": {}, "lags": {}, "missed": {}, "writers": {}}
     client.declare_publisher(1, stream, "writer")
     client.write(1, 41, [b"a", b"b"])
     client.store_offset(odd, stream, 1)
     assert client.query_offset(odd, stream) == (Code.OK, 1)
-    offsets, writers = {"offsets": {odd: 1}}, {"writers": {"writer": 42}}
+    offsets = {"offsets": {odd: 1}, "lags": {odd: 0}, "missed": {odd: 0}}
+    writers = {"writers": {"writer": 42}}
     assert api.get(target) == Api(cluster, "n2").get(target + "?type=all") == offsets | writers
     assert [api.get(f"{target}?type={kind}") for kind in ("offset", "writer")] == [offsets, writers]
     assert "'type'" in api.expect(400, "GET", target + "?type=other")["reason"]

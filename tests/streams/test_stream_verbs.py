@@ -117,7 +117,7 @@ def test_tracking_is_listed_and_an_offset_can_be_reset(cluster, client):
     assert cluster.json("n1", "list_stream_tracking", stream, "--writer") == [
         {"type": "writer", "name": "writer", "tracking_value": 42}]
     assert cluster.json("n1", "list_stream_tracking", stream, "--offset") == [
-        {"type": "offset", "name": "reader", "tracking_value": 1}]
+        {"type": "offset", "name": "reader", "tracking_value": 1, "lag": 0, "missed": 0}]
     assert len(cluster.json("n1", "stream_status", stream, "--tracking")) == 2
     cluster.ctl("n3", "reset_offset", "--stream", stream, "--reference", "reader")
     assert client.query_offset("reader", stream) == (Code.OK, 0)

@@ -338,6 +338,8 @@ interface StreamConsumer extends StreamClient {
 }
 interface Tracking {
     offsets: Counts;
+    lags: Counts;
+    missed: Counts;
     writers: Counts;
 }
 interface SuperStream extends Named {

@@ -24,6 +24,7 @@ static void destroy(struct doctor *d)
     json_decref(d->statuses);
     json_decref(d->facts);
     json_decref(d->links);
+    json_decref(d->offsets);
     json_decref(d->relays);
     free(d);
 }
@@ -76,6 +77,11 @@ static void finish(struct doctor *d)
     destroy(d);
 }
 
+static void on_queues_checked(struct doctor *d)
+{
+    doctor_check_offsets(d, finish);
+}
+
 static void examine(struct doctor *d)
 {
     cluster_view_get(d->request->mgmt, &d->view);
@@ -87,7 +93,7 @@ static void examine(struct doctor *d)
     doctor_check_standbys(d);
     doctor_check_links(d);
     doctor_check_announced_version(d);
-    doctor_check_queues(d, finish);
+    doctor_check_queues(d, on_queues_checked);
 }
 
 static void on_passed_on(void *ctx, json_t *answer)
@@ -226,6 +232,7 @@ static void doctor(struct mgmt_request *r)
                          .statuses = json_object(),
                          .facts = json_object(),
                          .links = json_array(),
+                         .offsets = json_object(),
                          .relays = json_object(),
                          .findings = {json_array(), json_array(), json_array()}};
     const char *why = node_not_running(r->mgmt);
@@ -245,6 +252,8 @@ static void doctor(struct mgmt_request *r)
         d->waiting++;
         mgmt_ask_all(r->mgmt, doctor_links_request(), timeout_ms / 2, on_links, on_answers, d);
     }
+    d->waiting++;
+    mgmt_ask_all(r->mgmt, doctor_offsets_request(d), timeout_ms / 2, doctor_offsets_add, on_answers, d);
     // A node answers this once it has tried its disks.
     ask_all(d, "local_health", timeout_ms < half_left_ms ? timeout_ms : half_left_ms, on_facts);
 }

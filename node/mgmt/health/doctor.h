@@ -20,6 +20,7 @@ struct doctor {
     json_t *statuses;  // The answers to status, by node name.
     json_t *facts;     // Those to local_health.
     json_t *links;     // The rows that doctor_links_request has brought.
+    json_t *offsets;   // By node name: its answer to doctor_offsets_request.
     json_t *relays;    // For each running node that this one cannot reach, the names of the nodes that can.
     struct silences silences;
     uint32_t silenced;  // How many findings, or queues of a finding, were left out.
@@ -89,6 +90,12 @@ stat_set quota_check_stats_mask(void);
 void quota_check_add_queue(struct quota_check *c, struct span vhost, const struct broker_queue *q,
                            const struct queue_stats *s);
 void quota_check_finish(struct quota_check *c);
+
+// doctor_offsets.c
+json_t *doctor_offsets_request(const struct doctor *d);  // For every node.
+void doctor_offsets_add(void *doctor, uint32_t node_id, json_t *answer);
+// Calls `done`, possibly from inside the call.
+void doctor_check_offsets(struct doctor *d, void (*done)(struct doctor *d));
 
 // doctor_version.c
 void doctor_check_announced_version(struct doctor *d);

@@ -59,19 +59,11 @@ static void verb_restart_stream(struct mgmt_request *r)
 
 // ---- tracking ----
 
-// Each row is the kind, which is "offset" or `sequence_label`, the reference and the value.
-static json_t *tracking_rows(const struct stream_tracked *items, uint32_t count, bool has_offsets,
-                             const char *sequence_label)
+// The kind, which is "offset" or `sequence_label`, the reference and the value.
+static json_t *tracking_row(const struct stream_tracked *item, const char *sequence_label)
 {
-    json_t *rows = json_array();
-    for (uint32_t i = 0; i < count; i++) {
-        if (items[i].is_offset ? has_offsets : sequence_label != NULL) {
-            json_array_append_new(rows,
-                                  json_pack("[s, o, o]", items[i].is_offset ? "offset" : sequence_label,
-                                            json_span(items[i].reference), json_unsigned(items[i].value)));
-        }
-    }
-    return rows;
+    return json_pack("[s, o, o]", item->is_offset ? "offset" : sequence_label, json_span(item->reference),
+                     json_unsigned(item->value));
 }
 
 static void on_status_tracking(void *ctx, enum rc rc, const struct stream_tracked *items, uint32_t count)
@@ -80,8 +72,11 @@ static void on_status_tracking(void *ctx, enum rc rc, const struct stream_tracke
         mgmt_stream_unavailable(ctx, rc);
         return;
     }
-    mgmt_list(ctx, "", json_pack("[s, s, s]", "type", "reference", "value"),
-              tracking_rows(items, count, true, "sequence"));
+    json_t *rows = json_array();
+    for (uint32_t i = 0; i < count; i++) {
+        json_array_append_new(rows, tracking_row(&items[i], "sequence"));
+    }
+    mgmt_list(ctx, "", json_pack("[s, s, s]", "type", "reference", "value"), rows);
 }
 
 static void on_listed_tracking(void *ctx, enum rc rc, const struct stream_tracked *items, uint32_t count)
@@ -91,9 +86,24 @@ static void on_listed_tracking(void *ctx, enum rc rc, const struct stream_tracke
         mgmt_stream_unavailable(r, rc);
         return;
     }
-    mgmt_list(
-        r, "", json_pack("[s, s, s]", "type", "name", "tracking_value"),
-        tracking_rows(items, count, !request_flag(r, "writer"), request_flag(r, "offset") ? NULL : "writer"));
+    const bool has_offsets = !request_flag(r, "writer"), has_sequences = !request_flag(r, "offset");
+    json_t *rows = json_array(), *columns = json_pack("[s, s, s]", "type", "name", "tracking_value");
+    for (const struct stream_tracked *item = items; item < items + count; item++) {
+        if (item->is_offset ? !has_offsets : !has_sequences) {
+            continue;
+        }
+        json_t *row = tracking_row(item, "writer");
+        if (has_offsets) {
+            json_array_append_new(row, item->is_offset ? json_unsigned(item->lag) : json_string(""));
+            json_array_append_new(row, item->is_offset ? json_unsigned(item->missed) : json_string(""));
+        }
+        json_array_append_new(rows, row);
+    }
+    if (has_offsets) {
+        json_array_append_new(columns, json_string("lag"));
+        json_array_append_new(columns, json_string("missed"));
+    }
+    mgmt_list(r, "", columns, rows);
 }
 
 static void verb_list_stream_tracking(struct mgmt_request *r)
@@ -104,7 +114,7 @@ static void verb_list_stream_tracking(struct mgmt_request *r)
     }
     const uint64_t stream = request_stream(r, request_arg(r, 0));
     if (stream && request_require(r, ACCESS_READ, "queue", span_str(request_arg(r, 0)))) {
-        stream_query_tracking(request_streams(r), stream, on_listed_tracking, r);
+        stream_query_lags(request_streams(r), stream, on_listed_tracking, r);
     }
 }
 
@@ -260,8 +270,10 @@ static const struct mgmt_op ops[] = {
     {.name = "list_stream_tracking",
      .run = verb_list_stream_tracking,
      .usage = "STREAM [--all] [--offset] [--writer]",
-     .help = "Lists the offsets that consumers have stored in a stream, and the last publishing id of each "
-             "named publisher.",
+     .help =
+         "Lists the offsets that consumers have stored in a stream, and the last publishing id of each "
+         "named publisher. `lag` says how far an offset is behind the last message, and `missed` how much of "
+         "that retention has removed.",
      .banner = "Listing tracking information for stream {0} ...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_IN_VHOST | MGMT_OVER_URL},

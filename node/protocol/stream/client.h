@@ -193,6 +193,9 @@ void publishers_visit(struct stream_client *c, const struct stream_server_visito
 // subscriptions.c; the functions are like those of publishers.
 client_command_fn handle_subscribe, handle_unsubscribe, handle_credit, handle_consumer_update;
 uint32_t subscriptions_drop(struct stream_client *c, uint64_t stream);
+// Notes which subscription stores its offsets under `reference`, for listings.
+void subscriptions_note_store(struct stream_client *c, uint64_t stream, struct span reference,
+                              uint64_t offset);
 void subscriptions_check_access(struct stream_client *c);
 void subscriptions_visit(struct stream_client *c, const struct stream_server_visitor *visitor, void *ctx);
 // The cursor_step of struct session_protocol, for a cursor in `subscriptions`.

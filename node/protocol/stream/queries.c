@@ -138,6 +138,7 @@ void handle_store_offset(struct stream_client *c, const struct stream_command *c
                                                                           : NULL;
     if (!problem) {
         stream_store_offset(c->server->config.streams, stream, command->reference, command->offset);
+        subscriptions_note_store(c, stream, command->reference, command->offset);
     } else if (!c->has_ignored_offset) {
         c->has_ignored_offset = true;
         log_warning("connection %s: cannot store an offset in stream '%s': %s", c->session.name,

@@ -56,6 +56,8 @@ struct stream_publisher_row {
 struct stream_subscription_row {
     const struct session *session;
     struct span stream;
+    struct span
+        reference;  // Its property `name`, or the reference under which it stores offsets. May be empty.
     uint8_t id;
     uint64_t consumed;    // Messages.
     uint64_t offset;      // Of the last message sent.

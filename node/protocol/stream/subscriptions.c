@@ -40,7 +40,8 @@ struct stream_subscription {
     uint64_t moved_ns;         // When it began, or was last sent a chunk.
     uint64_t credited_ns;      // Credit stands for an acknowledgement in this protocol.
     struct log_progress log;
-    bool is_answered;  // Subscribe was answered.
+    struct buf reference;  // Under which its connection has stored its offset, if that can be told.
+    bool is_answered;      // Subscribe was answered.
     bool is_active;
     uint8_t id;
     struct stream_items properties;  // They point into `texts`.
@@ -97,6 +98,7 @@ static void subscription_free(struct stream_subscription *s)
     }
     set_property_bytes(c, c->property_bytes - s->properties.bytes.len);
     subscription_end(&s->common, QUEUE_END_CANCELLED, NULL);
+    buf_deinit(&s->reference);
     free(s);
 }
 
@@ -487,6 +489,37 @@ void subscriptions_check_access(struct stream_client *c)
     }
 }
 
+static struct span reference_of(const struct stream_subscription *s)
+{
+    struct span name;
+    return stream_items_find(&s->properties, "name", &name) ? name : buf_span(&s->reference);
+}
+
+// The command does not name a subscription. It is taken for the first one that has been sent this offset and
+// has no reference yet, or else for the only one of that stream.
+void subscriptions_note_store(struct stream_client *c, uint64_t stream, struct span reference,
+                              uint64_t offset)
+{
+    struct stream_subscription *unnamed = NULL, *last = NULL;
+    uint32_t at = 0, count = 0;
+    for (struct stream_subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+        if (s->stream != stream) {
+            continue;
+        }
+        if (span_equal(reference_of(s), reference)) {
+            return;
+        }
+        count++;
+        last = offset < s->next_offset ? s : NULL;
+        unnamed = unnamed == NULL && reference_of(s).len == 0 ? last : unnamed;
+    }
+    struct stream_subscription *owner = count == 1 ? last : unnamed;
+    if (owner != NULL) {
+        owner->reference.len = 0;
+        buf_span_bytes(&owner->reference, reference);
+    }
+}
+
 static const char *activity_of(const struct stream_subscription *s)
 {
     return !s->member ? "up" : s->is_active ? "single_active" : "waiting";
@@ -499,6 +532,7 @@ void subscriptions_visit(struct stream_client *c, const struct stream_server_vis
         visitor->subscription(ctx, &(struct stream_subscription_row){
                                        .session = &c->session,
                                        .stream = s->common.queue_name,
+                                       .reference = reference_of(s),
                                        .id = s->id,
                                        .consumed = s->consumed,
                                        .offset = s->next_offset > 0 ? s->next_offset - 1 : 0,

@@ -5,8 +5,6 @@
 #include "node/queue/stream/stream_driver.h"
 #include "node/queue/stream/stream_replica.h"
 
-enum { READS_MAX = 8 };  // Of a worker. Each holds one chunk.
-
 struct first_read {
     struct replica_ref ref;
     uint64_t offset;
@@ -46,7 +44,7 @@ static enum rc find_first(struct stream_replica *r, uint64_t offset)
         note_first(r, offset, slice.bytes);
         return RC_OK;
     }
-    if (r->is_reading_first || r->service->measure_reads >= READS_MAX) {
+    if (r->is_reading_first || r->service->measure_reads >= STREAM_MEASURE_READS_MAX) {
         return r->is_reading_first ? RC_PENDING : RC_BUSY;
     }
     r->is_reading_first = true;
@@ -67,9 +65,15 @@ enum rc stream_driver_measure(void *driver, uint64_t group, uint64_t wanted, str
     struct stream_service *s = stream_driver_service(driver);
     const struct stream *st = map_get(&s->streams, group);
     struct stream_replica *r = st ? st->replica : NULL;
-    if (!r || !r->engine || !replica_is_ready_leader(r)) {
+    if (!r || !r->engine) {
         return RC_NOT_LEADER;
     }
+    if (!replica_is_ready_leader(r)) {
+        const bool stands_in = wanted == MEASURE_BIT(MEASURE_STORED_OFFSETS) && r->feeds == NULL &&
+                               r->has_heard_leader && !stream_has_feature(s, FEATURE_STORED_OFFSET_LAGS);
+        return stands_in ? offsets_measure(r, out) : RC_NOT_LEADER;
+    }
+    const enum rc offsets_rc = wanted & MEASURE_BIT(MEASURE_STORED_OFFSETS) ? offsets_measure(r, out) : RC_OK;
     const struct chunklog_status *log = chunklog_status(r->log);
     queue_measures_set(out, MEASURE_SEGMENTS, log->segments);
     queue_measures_set(out, MEASURE_MEMORY, replica_memory(r));
@@ -89,5 +93,5 @@ enum rc stream_driver_measure(void *driver, uint64_t group, uint64_t wanted, str
             queue_measures_set(out, MEASURE_OLDEST_AGE_MS, age > 0 ? (uint64_t)age : 0);
         }
     }
-    return RC_OK;
+    return offsets_rc;
 }

@@ -54,6 +54,8 @@ enum stream_packet_kind {
 enum stream_question {
     QUESTION_SEQUENCE = 1,
     QUESTION_OFFSET = 2,
+    // With the answer's flag, its index is the stream's first offset, and `last` the one behind its last
+    // message.
     QUESTION_TRACKING = 3,
     QUESTION_START = 4,        // last: enum stream_start_kind. flag: a follower may answer.
     QUESTION_STATS = 5,        // flag: a follower may answer.
@@ -67,6 +69,7 @@ enum stream_question {
     // As QUESTION_STATS, for the leader of `epoch` (stream_query_hold_if_empty). It needs
     // FEATURE_DELETION_CONDITIONS.
     QUESTION_HOLD_IF_EMPTY = 11,
+    QUESTION_DELETE_OFFSET = 12,  // It needs FEATURE_STORED_OFFSET_LAGS.
 };
 
 // What a replica answers. Result codes are not sent as they are, because their values may change.

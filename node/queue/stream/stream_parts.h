@@ -107,6 +107,11 @@ void stream_timer_set(struct stream_service *s, struct stream_timer *t, uint64_t
 void stream_timer_cancel(struct stream_service *s, struct stream_timer *t);
 void stream_timers_fire(struct stream_service *s);
 
+// stream_query.c. As stream_query_tracking, but it gives the answer as it came, or NULL after an error.
+typedef void stream_answer_fn(void *ctx, enum rc rc, const struct stream_packet *answer);
+void stream_query_tracking_packet(struct stream_service *s, uint64_t stream, stream_answer_fn *done,
+                                  void *ctx);
+
 // stream_service.c
 struct stream_node stream_node(const struct stream_service *s, uint32_t node);
 bool stream_has_feature(const struct stream_service *s, enum feature feature);

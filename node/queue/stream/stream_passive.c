@@ -179,6 +179,46 @@ static void add_tracking(struct stream_replica *r, struct span items, uint64_t f
     }
 }
 
+struct absent {
+    struct tracking primary;
+    struct buf deletions;  // Encoded items.
+};
+
+static void note_if_absent(void *ctx, const struct tracking_item *stored)
+{
+    struct absent *a = ctx;
+    uint64_t value;
+    if (!tracking_get(&a->primary, TRACKING_OFFSET, stored->key, &value)) {
+        tracking_item_encode(&(struct tracking_item){.kind = TRACKING_DELETION, .key = stored->key},
+                             &a->deletions);
+    }
+}
+
+// `items` are all that the primary has, and have been added. So the copy has more offsets only if the primary
+// has deleted some.
+static void delete_absent_offsets(struct stream_replica *r, struct span items)
+{
+    struct tracking *t = writer_tracking(r);
+    struct tracking_item item;
+    size_t count = 0;
+    for (struct reader all = reader_of(items); tracking_item_next(&all, &item);) {
+        count += item.kind == TRACKING_OFFSET;
+    }
+    if (map_count(&t->entries[TRACKING_OFFSET]) <= count ||
+        !stream_has_feature(r->service, FEATURE_STORED_OFFSET_LAGS)) {
+        return;
+    }
+    struct absent a = {0};
+    tracking_init(&a.primary);
+    tracking_load(&a.primary, items);
+    tracking_each_latest(t, TRACKING_OFFSET, UINT64_MAX, note_if_absent, &a);
+    for (struct reader all = reader_of(buf_span(&a.deletions)); tracking_item_next(&all, &item);) {
+        tracking_set(t, &item);
+    }
+    tracking_deinit(&a.primary);
+    buf_deinit(&a.deletions);
+}
+
 static void append_empty_chunk(struct stream_replica *r)
 {
     writer_append_copy(r, &(struct stream_copy){.bloom = span_str(""), .data = span_str("")});
@@ -223,6 +263,7 @@ static void store_settled(struct stream_replica *r, struct reader batch)
     at.settled_end = s.end;
     set_position(r, at);
     add_tracking(r, s.items, s.first);
+    delete_absent_offsets(r, s.items);
     if (s.first > chunklog_status(r->log)->segment_first_offset) {
         writer_start_segment(r);  // Retention never removes the newest one.
     }

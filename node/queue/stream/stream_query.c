@@ -19,6 +19,7 @@ struct stream_query {
     struct stream_offsets_mark offsets;
     uint64_t ask_at_ns, deadline_ns;
     bool has_begun;
+    bool wants_packet;
     bool is_patient;  // Its time counts from the stream's last progress.
     union {
         stream_value_fn *value;
@@ -26,6 +27,7 @@ struct stream_query {
         stream_tracking_fn *tracking;
         stream_done_fn *action;
         stream_position_fn *position;
+        stream_answer_fn *packet;
     } done;
     struct chunk_buf *batch;  // It is sent in place of the reference, unless it is NULL.
     void *ctx;
@@ -87,7 +89,7 @@ static void answer_tracking(const struct stream_query *q, enum rc rc, const stru
     struct buf items = {0};
     struct reader r = reader_of(p != NULL ? packet_payload(p) : span_of(NULL, 0));
     for (struct tracking_item item; tracking_item_next(&r, &item);) {
-        const struct stream_tracked tracked = {item.key, item.kind == TRACKING_OFFSET, item.value};
+        const struct stream_tracked tracked = {item.key, item.kind == TRACKING_OFFSET, .value = item.value};
         if (item.kind == TRACKING_OFFSET || item.kind == TRACKING_SEQUENCE) {
             buf_bytes(&items, &tracked, sizeof(tracked));
         }
@@ -118,6 +120,8 @@ static void finish(struct stream_query *q, enum rc rc, const struct stream_packe
     stream_client_deinit(&q->client);
     if (is_action(q)) {
         q->done.action(q->ctx, rc, text);
+    } else if (q->wants_packet) {
+        q->done.packet(q->ctx, rc, answer);
     } else if (q->request.index == QUESTION_STATS || q->request.index == QUESTION_HOLD_IF_EMPTY) {
         answer_stats(q, rc, answer);
     } else if (q->request.index == QUESTION_TRACKING) {
@@ -362,6 +366,22 @@ struct stream_query *stream_query_tracking(struct stream_service *s, uint64_t st
 {
     struct stream_query *q = create(s, stream, QUESTION_TRACKING, span_of(NULL, 0), ctx);
     q->done.tracking = done;
+    return q;
+}
+
+void stream_query_tracking_packet(struct stream_service *s, uint64_t stream, stream_answer_fn *done,
+                                  void *ctx)
+{
+    struct stream_query *q = create(s, stream, QUESTION_TRACKING, span_of(NULL, 0), ctx);
+    q->wants_packet = true;
+    q->done.packet = done;
+}
+
+struct stream_query *stream_delete_offset(struct stream_service *s, uint64_t stream, struct span reference,
+                                          stream_value_fn *done, void *ctx)
+{
+    struct stream_query *q = create(s, stream, QUESTION_DELETE_OFFSET, reference, ctx);
+    q->done.value = done;
     return q;
 }
 

@@ -277,6 +277,7 @@ void replica_suspend(struct stream_replica *r)
     refill_destroy(r);
     read_cache_forget(r);
     stop_leading(r);
+    offsets_forget(r);
     if (r->engine != NULL) {
         r->ops->destroy(r->engine);
         r->engine = NULL;
@@ -442,7 +443,8 @@ static bool is_for_writer(const struct stream_head_wire *head)
 {
     return head->kind == PACKET_PUBLISH || head->kind == PACKET_PUBLISHER_CLOSE ||
            (head->kind == PACKET_QUERY &&
-            (head->index <= QUESTION_TRACKING || head->index == QUESTION_WRITE_COPY));
+            (head->index <= QUESTION_TRACKING || head->index == QUESTION_WRITE_COPY ||
+             head->index == QUESTION_DELETE_OFFSET));
 }
 
 void replica_receive(struct stream_replica *r, struct stream_packet *p)

@@ -71,6 +71,13 @@ struct stream_replica {
         uint64_t known_end;               // The offset of a message plus 1, or 0,
         int64_t timestamp_ms;             // and its time.
     } first;
+    struct {  // stream_offsets.c
+        uint64_t chunk_id,
+            messages_end;  // Where a chunk with messages begins and ends; 0 and 0 if none is known.
+        uint64_t stores;   // At least as many offsets as were stored behind the last message.
+        struct stream_laggards *laggards;  // NULL until somebody asks.
+        bool is_reading_end, is_reading_tracking;
+    } offsets;
     struct stream_retention retention;
     struct stream_refill *refill;      // While it copies older segments from another replica.
     struct chunklog_base engine_base;  // Where the engine's log begins. A refill does not move that back.
@@ -136,8 +143,22 @@ void repair_destroy(struct stream_replica *r);
 
 // stream_retention.c
 void retention_run(struct stream_replica *r);
-bool retention_is_known(const struct stream_replica *r);  // It has removed what earlier leaders did.
+bool retention_is_known(const struct stream_replica *r);       // It has removed what earlier leaders did.
+int64_t retention_max_age_ms(const struct stream_replica *r);  // The one in effect; INT64_MAX for none.
 void retention_receive(struct stream_replica *r, const struct stream_packet *p, uint32_t position);
+
+// stream_offsets.c
+enum { STREAM_MEASURE_READS_MAX = 8 };  // Of a worker, for measures. Each holds one chunk.
+struct lag_bounds;
+struct queue_measures;
+struct tracking;
+// Returns false while the last message has yet to be read. Its end may then lie behind the one in `out`.
+bool offsets_find_bounds(struct stream_replica *r, struct lag_bounds *out);
+MUST_USE enum rc offsets_measure(struct stream_replica *r, struct queue_measures *out);  // As queue_measure.
+// The writer is about to append `c`, which has its flags and counts, with the changes of `t`.
+void offsets_note_chunk(struct stream_replica *r, struct tracking *t, const struct chunk *c);
+void offsets_writer_ends(struct stream_replica *r);  // It is loaded and idle.
+void offsets_forget(struct stream_replica *r);
 
 // stream_refill.c
 void refill_run(struct stream_replica *r, int source);  // The position of the member to copy from, or -1.
@@ -162,6 +183,7 @@ struct stream_copy;
 struct tracking *writer_tracking(struct stream_replica *r);
 void writer_skip_to(struct stream_replica *r, uint64_t offset);  // Leaves the offsets before it unused.
 void writer_append_copy(struct stream_replica *r, const struct stream_copy *copy);  // Without its tracking.
+bool writer_is_loaded(const struct stream_replica *r);     // There is one, and it has the tracking.
 bool writer_is_committed(const struct stream_replica *r);  // All that it has accepted, if there is one.
 void writer_barrier_passed(struct stream_replica *r, uint64_t id);
 // Visits the sender of each request that has no reply yet.

@@ -19,6 +19,8 @@ static void add_log(const struct stream_replica *r, struct queue_report *out)
     out->lost_chunks = r->lost_chunks;
     out->lost_messages = r->lost_messages;
     out->bytes = log->bytes;
+    out->has_retention = out->truncated > 0 || r->stream->settings.max_age_ms > 0 ||
+                         r->stream->settings.max_bytes != UINT64_MAX;
     out->memory_bytes = replica_memory(r);
     out->segments = log->segments;
     for (uint32_t i = 0; out->is_leader && i < r->feeds_count; i++) {
@@ -42,6 +44,7 @@ static void report_replica(const struct stream_replica *r, queue_report_fn *each
                                   .name = span_of(st->names + st->vhost_len, st->name_len),
                                   .is_leader = r->engine && replica_is_ready_leader(r),
                                   .has_leader = stream_reachable_leader(st) != 0,
+                                  .leader_node = st->grant.leader_node,
                                   .cannot_vote = r->is_unreadable,
                                   .epoch = st->grant.epoch,
                                   .readers = r->readers_count};

@@ -11,6 +11,7 @@
 // record.
 #include "node/base/cluster_time.h"
 #include "node/base/minmax.h"
+#include "node/queue/stream/stream_lag.h"
 #include "node/queue/stream/stream_replica.h"
 
 enum { AGE_CHECK_MS_MIN = 1000, AGE_CHECK_MS_MAX = 10000, DAY_MS = 24 * 3600 * 1000 };
@@ -39,7 +40,7 @@ static uint64_t max_bytes(const struct stream_replica *r)
 }
 
 // Restored messages keep their timestamps, but their age counts from the restore.
-static int64_t max_age_ms(const struct stream_replica *r)
+int64_t retention_max_age_ms(const struct stream_replica *r)
 {
     const struct stream_settings *s = &r->stream->settings;
     if (s->max_age_ms <= 0 || (s->restored_at_ms != 0 && age_of(r, s->restored_at_ms) < s->max_age_ms)) {
@@ -64,7 +65,7 @@ static uint64_t apply_limits(struct stream_replica *r)
     if (r->stream->settings.max_age_ms > 0 && chunklog_status(r->log)->segments > 1) {
         check_age_later(r);
     }
-    return chunklog_retention_point(r->log, max_bytes(r), max_age_ms(r));
+    return chunklog_retention_point(r->log, max_bytes(r), retention_max_age_ms(r));
 }
 
 // ---- removing ----
@@ -114,12 +115,14 @@ static void age_newest_segment(struct stream_replica *r)
     }
     check_age_later(r);
     // A restore that brings timestamps from the future must not have each of its chunks corrected.
-    if (max_age_ms(r) == INT64_MAX) {
+    if (retention_max_age_ms(r) == INT64_MAX) {
         return;
     }
     writer_correct_time(r);
     const bool has_messages = log->last.chunk_id >= (int64_t)log->segment_first_offset;
-    if (has_messages && age_of(r, log->last_timestamp_ms) > max_age_ms(r)) {
+    struct lag_bounds bounds;  // The new segment notes which consumers have read up to the last message.
+    if (has_messages && age_of(r, log->last_timestamp_ms) > retention_max_age_ms(r) &&
+        offsets_find_bounds(r, &bounds)) {
         writer_start_segment(r);
     }
 }

@@ -58,6 +58,15 @@ static void forget(struct tracking *t, struct tracking_entry *e)
     free(e);
 }
 
+static void forget_key(struct tracking *t, enum tracking_kind kind, struct span key)
+{
+    struct tracking_entry *e =
+        map_count(&t->entries[kind]) > 0 ? map_get_bytes(&t->entries[kind], key) : NULL;
+    if (e != NULL) {
+        forget(t, e);
+    }
+}
+
 void tracking_deinit(struct tracking *t)
 {
     for (int kind = 0; kind < TRACKING_KINDS; kind++) {
@@ -80,6 +89,13 @@ void tracking_set(struct tracking *t, const struct tracking_item *item)
 {
     assert(item->kind < TRACKING_KINDS);
     struct tracking_entry *e = map_get_bytes(&t->entries[item->kind], item->key);
+    if (item->kind == TRACKING_DELETION) {
+        forget_key(t, TRACKING_OFFSET, item->key);
+    }
+    if (item->kind == TRACKING_DELETION ||
+        (item->kind == TRACKING_OFFSET && e != NULL && e->item.value != item->value)) {
+        forget_key(t, TRACKING_RESUME, item->key);
+    }
     if (e == NULL) {
         e = mem_alloc(sizeof(*e) + item->key.len);
         memcpy(e->key, item->key.ptr, item->key.len);
@@ -98,6 +114,20 @@ void tracking_set(struct tracking *t, const struct tracking_item *item)
     }
 }
 
+void tracking_each_latest(const struct tracking *t, enum tracking_kind kind, uint64_t count,
+                          void (*each)(void *ctx, const struct tracking_item *item), void *ctx)
+{
+    const struct list *all = &t->by_age[kind], *at = all->next;
+    if (count < map_count(&t->entries[kind])) {
+        for (at = all; count > 0; count--) {
+            at = at->prev;
+        }
+    }
+    for (; at != all; at = at->next) {
+        each(ctx, &list_entry(at, struct tracking_entry, by_age)->item);
+    }
+}
+
 // Passes the changes to `to`, unless that is NULL.
 static void take_changes(struct tracking *t, struct buf *to)
 {
@@ -106,7 +136,7 @@ static void take_changes(struct tracking *t, struct buf *to)
         if (to != NULL) {
             tracking_item_encode(&e->item, to);
         }
-        if (e->item.kind == TRACKING_BATCH && e->item.value == 0) {
+        if ((e->item.kind == TRACKING_BATCH && e->item.value == 0) || e->item.kind == TRACKING_DELETION) {
             forget(t, e);
         }
     }
@@ -123,7 +153,7 @@ void tracking_load(struct tracking *t, struct span items)
 
 void tracking_encode_all(const struct tracking *t, struct buf *to)
 {
-    for (int kind = 0; kind < TRACKING_KINDS; kind++) {
+    for (int kind = 0; kind < TRACKING_DELETION; kind++) {
         list_each(item, &t->by_age[kind])
         {
             tracking_item_encode(&list_entry(item, struct tracking_entry, by_age)->item, to);
@@ -160,6 +190,7 @@ bool tracking_has_room(struct tracking *t, struct span key, uint64_t first_offse
         {
             struct tracking_entry *e = list_entry(item, struct tracking_entry, by_age);
             if (e->item.value + 1 < first_offset) {
+                forget_key(t, TRACKING_RESUME, e->item.key);
                 forget(t, e);
             }
         }

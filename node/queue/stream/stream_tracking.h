@@ -19,6 +19,11 @@ enum tracking_kind {
     TRACKING_POSITION = 3,  // A field of a standby's struct stream_position.
     // The first chunk that retention keeps, under an empty key.
     TRACKING_REMOVAL = 4,
+    // The rest needs FEATURE_STORED_OFFSET_LAGS. No message lies between a reference's stored offset and this
+    // one. It goes when that offset changes.
+    TRACKING_RESUME = 5,
+    TRACKING_RESUMES_FROM = 6,  // The offset of the first segment that began with those, under an empty key.
+    TRACKING_DELETION = 7,      // The reference's stored offset is deleted. It is only a change, never state.
     TRACKING_KINDS,
 };
 
@@ -49,6 +54,9 @@ void tracking_deinit(struct tracking *t);
 void tracking_load(struct tracking *t, struct span items);
 bool tracking_get(const struct tracking *t, enum tracking_kind kind, struct span key, uint64_t *value_out);
 void tracking_set(struct tracking *t, const struct tracking_item *item);
+// Visits the `count` items of a kind that were set last, oldest first. `each` may set items of other kinds.
+void tracking_each_latest(const struct tracking *t, enum tracking_kind kind, uint64_t count,
+                          void (*each)(void *ctx, const struct tracking_item *item), void *ctx);
 // Appends the changes, or else a snapshot. A snapshot first forgets publishers that have long been silent.
 void tracking_write(struct tracking *t, bool is_snapshot, int64_t now_ms, struct buf *to);
 void tracking_encode_all(const struct tracking *t, struct buf *to);

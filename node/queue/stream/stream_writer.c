@@ -10,6 +10,7 @@
 #include "node/base/slab.h"
 #include "node/queue/stream/stream_batch.h"
 #include "node/queue/stream/stream_copy.h"
+#include "node/queue/stream/stream_lag.h"
 #include "node/queue/stream/stream_passive.h"
 #include "node/queue/stream/stream_replica.h"
 #include "node/queue/stream/stream_tracking.h"
@@ -126,6 +127,7 @@ static void seal(struct stream_replica *r)
                       .timestamp_ms = w->timestamp_ms,
                       .flags = choose_flags(r),
                       .bloom = span_of(w->bloom, w->has_filter_values ? w->bloom_bytes : 0)};
+    offsets_note_chunk(r, &w->tracking, &c);
     tracking_write(&w->tracking, c.flags & CHUNK_HAS_SNAPSHOT, time_ms(r), &items);
     c.tracking = buf_span(&items);
     uint64_t index, epoch;
@@ -267,10 +269,16 @@ static void add_offsets(struct stream_replica *r, struct span items)
         if (tracking_has_room(&w->tracking, item.key, chunklog_status(r->log)->base.end_offset)) {
             tracking_set(&w->tracking, &item);
             w->has_offsets = true;
+            r->offsets.stores++;
         } else {
             note_dropped_reference(r, TRACKING_OFFSET);
         }
     }
+}
+
+bool writer_is_loaded(const struct stream_replica *r)
+{
+    return r->writer != NULL && r->writer->is_loaded;
 }
 
 struct tracking *writer_tracking(struct stream_replica *r)
@@ -388,6 +396,19 @@ static void on_question(struct stream_replica *r, const struct stream_packet *p)
     struct buf items = {0};
     if (p->head.index == QUESTION_TRACKING) {
         tracking_encode_all(&w->tracking, &items);
+        struct lag_bounds bounds;
+        head.flag = offsets_find_bounds(r, &bounds);
+        head.index = bounds.first;
+        head.last = bounds.messages_end;
+    } else if (p->head.index == QUESTION_DELETE_OFFSET) {
+        head.flag = tracking_get(&w->tracking, TRACKING_OFFSET, packet_payload(p), &head.value);
+        if (!passive_takes_publishes(r)) {
+            head.outcome = OUTCOME_RETRY;
+        } else if (head.flag) {
+            tracking_set(&w->tracking,
+                         &(struct tracking_item){.kind = TRACKING_DELETION, .key = packet_payload(p)});
+            w->has_offsets = true;  // A standby notices the offset that this takes up.
+        }
     } else if (p->head.index == QUESTION_WRITE_COPY) {
         head.value = passive_write(r, packet_payload(p), &items);
     } else {
@@ -444,6 +465,7 @@ static void on_loaded(void *ctx, const struct chunklog_result *result)
     if (w->is_loaded) {
         tracking_load(&w->tracking, result->slice.bytes);
         w->chunks_since_snapshot = result->chunks;
+        r->offsets.stores = TRACKING_REFERENCES_MAX;
     } else {
         repair_note(r, result);
         retry_later(&w->load_retry, RETRY_FAILED, clock_mono_ns(r->service->config.store.clock));
@@ -463,6 +485,8 @@ static void load(struct stream_replica *r)
     } else if (!w->is_loading && log->written == log->last.index) {
         const struct load ctx = {.ref = replica_ref(r), .epoch = r->epoch};
         w->is_loading = true;
+        // This read goes first, so that the end of the messages is usually known when the writer needs it.
+        offsets_find_bounds(r, &(struct lag_bounds){0});
         chunklog_read(r->log, &(struct chunklog_read){.kind = CHUNKLOG_READ_TRACKING}, on_loaded, &ctx,
                       sizeof(ctx));
     }
@@ -649,6 +673,7 @@ void writer_run(struct stream_replica *r)
     if (r->service->now_ns < w->idle_at_ns) {
         replica_wake_at(r, w->idle_at_ns);
     } else if (list_is_empty(&w->deferred) && list_is_empty(&w->confirms) && list_is_empty(&w->answers)) {
+        offsets_writer_ends(r);
         writer_destroy(r);
     }
 }

@@ -225,3 +225,14 @@ def test_the_copy_has_headers_that_are_arrays_or_tables(pair):
     pair.promote()
     [(_, properties, _)] = pair.standby.read("stream", 1)
     assert properties.headers == headers | {"x-stream-offset": 0}
+
+
+def test_an_offset_that_is_deleted_on_the_primary_leaves_the_copy(pair):
+    create(pair.primary)
+    write(pair.primary, b"a")
+    store_offset(pair.primary, 0)
+    pair.primary.ctl("set_offset", "s", "other", "0")
+    pair.follow()
+    pair.primary.ctl("delete_offset", "s", "reader")
+    pair.promote()
+    assert [row["name"] for row in pair.standby.rows("list_stream_tracking", "s", "--offset")] == ["other"]

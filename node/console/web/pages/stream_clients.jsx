@@ -140,10 +140,14 @@ export function ClientsOfConnection({ connection: { vhost, name } }) {
 }
 
 /** @param {Tracking} tracking */
-const trackedRows = ({ offsets, writers }) =>
+const trackedRows = ({ offsets, writers, lags, missed }) =>
     Object.entries({ "Consumer's offset": offsets, "Publisher's last id": writers }).flatMap(
         ([kind, values]) =>
-            Object.keys(values).sort().map((reference) => ({ kind, reference, value: values[reference] })),
+            Object.keys(values).sort().map((reference) => {
+                const isOffset = values === offsets;
+                const behind = isOffset ? { lag: lags[reference], missed: missed[reference] } : undefined;
+                return { kind, reference, value: values[reference], behind };
+            }),
     );
 
 /** @param {Named} stream */
@@ -159,6 +163,19 @@ function SetOffset({ vhost, name }) {
             <p>Stop the consumer first. It reads the offset only when it starts, and overwrites it.</p>
             <Field label="Reference" name="reference" required />
             <Field label="Offset" name="offset" required hint="Clients go on with the message after it." />
+        </Action>
+    );
+}
+
+/** @param {Named & {reference: string}} offset */
+function DeleteOffset({ vhost, name, reference }) {
+    async function run() {
+        await change("DELETE", path`queues/${vhost}/${name}/offsets/${reference}`);
+        return `Deleted the offset of ${reference}.`;
+    }
+    return (
+        <Action label="Delete offset" title={`Delete the offset of ${reference}?`} tone="danger" run={run}>
+            <p>Do this for a consumer that is gone for good. If it returns, it starts as a new one does.</p>
         </Action>
     );
 }
@@ -184,6 +201,13 @@ export function ClientsOfStream({ stream: { vhost, name } }) {
                                 { label: "Reference", cell: (row) => row.reference },
                                 { label: "Kind", cell: (row) => row.kind },
                                 { label: "Value", isNumber: true, cell: (row) => count(row.value) },
+                                { label: "Lag", isNumber: true, cell: (row) => count(row.behind?.lag) },
+                                { label: "Missed", isNumber: true, cell: (row) => count(row.behind?.missed) },
+                                {
+                                    label: "",
+                                    cell: ({ behind, reference }) =>
+                                        behind && <DeleteOffset {...{ vhost, name, reference }} />,
+                                },
                             ]}
                         />
                     )}

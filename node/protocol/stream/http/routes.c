@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The routes below /api/stream, except for the handlers of super streams.
 #include "node/protocol/stream/http/routes.h"
+#include "node/mgmt/json.h"
 
 // ---- What a path names must exist ----
 
@@ -68,22 +69,36 @@ static const char *tracking_type(const struct http_request *r)
     return type && *type != '\0' ? type : "all";
 }
 
-// A row is the type, the reference and the value.
+static void set_by_reference(json_t *tracking, const char *part, json_t *row, size_t column)
+{
+    const struct span reference = json_bytes(json_array_get(row, 1));
+    json_object_setn(json_object_get(tracking, part), (const char *)reference.ptr, reference.len,
+                     json_array_get(row, column));
+}
+
+// A row is the type, the reference, the value, the lag and the missed offsets. A part that is not wanted is
+// absent, and so takes nothing.
 static void on_tracking(struct http_request *r, json_t *answer)
 {
     if (http_fail_with(r, answer)) {
         return;
     }
-    json_t *tracking = json_pack("{s:{}, s:{}}", "offsets", "writers"),
-           *rows = json_object_get(answer, "rows");
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        json_t *row = json_array_get(rows, i), *reference = json_array_get(row, 1);
-        const bool is_offset = strcmp(json_string_value(json_array_get(row, 0)), "offset") == 0;
-        json_object_setn(json_object_get(tracking, is_offset ? "offsets" : "writers"),
-                         json_string_value(reference), json_string_length(reference), json_array_get(row, 2));
+    json_t *rows = json_object_get(answer, "rows");
+    json_t *tracking = strcmp(tracking_type(r), "writer") == 0
+                           ? json_object()
+                           : json_pack("{s:{}, s:{}, s:{}}", "offsets", "lags", "missed");
+    if (strcmp(tracking_type(r), "offset") != 0) {
+        json_object_set_new(tracking, "writers", json_object());
     }
-    if (strcmp(tracking_type(r), "all") != 0) {
-        json_object_del(tracking, strcmp(tracking_type(r), "offset") == 0 ? "writers" : "offsets");
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        json_t *row = json_array_get(rows, i);
+        if (strcmp(json_string_value(json_array_get(row, 0)), "offset") == 0) {
+            set_by_reference(tracking, "offsets", row, 2);
+            set_by_reference(tracking, "lags", row, 3);
+            set_by_reference(tracking, "missed", row, 4);
+        } else {
+            set_by_reference(tracking, "writers", row, 2);
+        }
     }
     listing_respond(r, tracking);
 }

@@ -53,11 +53,12 @@ static void add_consumer(void *ctx, const struct stream_subscription_row *s)
         return;
     }
     add_row(ctx, s->session,
-            json_pack("{s:i, s:o, s:I, s:I, s:I, s:I, s:b, s:s, s:o}", "subscription_id", s->id, "stream",
-                      json_span(s->stream), "messages_consumed", (json_int_t)s->consumed, "offset",
+            json_pack("{s:i, s:o, s:I, s:I, s:I, s:I, s:b, s:s, s:o, s:o}", "subscription_id", s->id,
+                      "stream", json_span(s->stream), "messages_consumed", (json_int_t)s->consumed, "offset",
                       (json_int_t)s->offset, "offset_lag", (json_int_t)s->offset_lag, "credits",
                       (json_int_t)s->credit, "active", s->is_active, "activity_status", s->activity,
-                      "properties", properties_json(ctx, s->properties)));
+                      "properties", properties_json(ctx, s->properties), "reference",
+                      json_span(s->reference)));
 }
 
 static void add_connections(void *out, struct session *session)
@@ -197,7 +198,7 @@ static const struct mgmt_listing publishers = {.columns = PUBLISHER_COLUMNS OF_C
                                                .name_column = "stream",
                                                .defaults = PUBLISHER_COLUMNS,
                                                .worker_rows = publisher_rows};
-static const struct mgmt_listing consumers = {.columns = CONSUMER_COLUMNS OF_CONNECTION,
+static const struct mgmt_listing consumers = {.columns = CONSUMER_COLUMNS " reference" OF_CONNECTION,
                                               .name_column = "stream",
                                               .defaults = CONSUMER_COLUMNS,
                                               .worker_rows = consumer_rows};

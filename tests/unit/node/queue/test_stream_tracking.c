@@ -52,6 +52,26 @@ START_TEST(a_snapshot_and_the_changes_after_it_give_the_state_back)
 }
 END_TEST
 
+START_TEST(a_deletion_and_a_new_store_are_loaded_in_their_order)
+{
+    set(TRACKING_OFFSET, "gone", 1, 0);
+    set(TRACKING_OFFSET, "back", 1, 0);
+    set(TRACKING_RESUME, "back", 5, 0);
+    tracking_write(&written, true, 0, &log_bytes);
+    set(TRACKING_DELETION, "gone", 0, 0);
+    set(TRACKING_DELETION, "back", 0, 0);
+    set(TRACKING_OFFSET, "back", 1, 0);
+    const bool is_snapshot = _i;
+    log_bytes.len = is_snapshot ? 0 : log_bytes.len;
+    tracking_write(&written, is_snapshot, 0, &log_bytes);
+    tracking_load(&loaded, buf_span(&log_bytes));
+    ck_assert_int_eq(get(TRACKING_OFFSET, span_str("gone")), -1);
+    ck_assert_int_eq(get(TRACKING_OFFSET, span_str("back")), 1);
+    ck_assert_int_eq(get(TRACKING_RESUME, span_str("back")), -1);
+    ck_assert_uint_eq(loaded.bytes, written.bytes);
+}
+END_TEST
+
 START_TEST(a_snapshot_forgets_silent_publishers)
 {
     set(TRACKING_BATCH, "silent", 1, 0);
@@ -99,6 +119,7 @@ int main(void)
     TCase *tc = tcase_create("stream tracking");
     tcase_add_checked_fixture(tc, set_up, tear_down);
     tcase_add_test(tc, a_snapshot_and_the_changes_after_it_give_the_state_back);
+    tcase_add_loop_test(tc, a_deletion_and_a_new_store_are_loaded_in_their_order, 0, 2);
     tcase_add_test(tc, a_snapshot_forgets_silent_publishers);
     tcase_add_test(tc, at_the_limit_only_expired_offsets_and_the_oldest_sequence_make_room);
     tcase_add_test(tc, a_truncated_item_is_not_loaded);

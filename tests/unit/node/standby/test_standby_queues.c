@@ -93,6 +93,7 @@ static void expect_only_searches(uint32_t node, const char *reason)
     REFUSED(node, reason, "replay", "q", "--all");
     REFUSED(node, reason, "replay", "s", "--to=q", "--all");
     REFUSED(node, reason, "set_offset", "s", "reader", "1");
+    REFUSED(node, reason, "delete_offset", "s", "reader");
     REFUSED(node, reason, "load_messages", "s");
     RUN(node, "find_messages", "--message-id=1");
     ck_assert_msg(strstr(last_answer(), "\"q\"") && strstr(last_answer(), "\"s\""), "%s", last_answer());

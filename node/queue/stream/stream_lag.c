@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/queue/stream/stream_lag.h"
+#include "node/base/minmax.h"
+
+// The most offsets that are taken to be stores of offsets, where no leader has noted what they were.
+enum { UNNOTED_GAP_MAX = 1000 };
+
+struct walk {
+    const struct tracking *tracking;
+    const struct lag_bounds *bounds;
+    uint64_t presumed;  // References whose `next` is this one are presumed to have missed nothing; or 0.
+    void (*each)(void *ctx, const struct lag_entry *e);
+    void *ctx;
+};
+
+static uint64_t noted_next(const struct tracking *t, struct span reference, uint64_t offset)
+{
+    uint64_t resume;
+    tracking_get(t, TRACKING_RESUME, reference, &resume);
+    return max_u64(resume, offset + (offset < UINT64_MAX));
+}
+
+static void find_presumed(void *ctx, const struct tracking_item *stored)
+{
+    struct walk *w = ctx;
+    const uint64_t next = noted_next(w->tracking, stored->key, stored->value);
+    if (next < w->bounds->first && w->bounds->first - next <= UNNOTED_GAP_MAX) {
+        w->presumed = max_u64(w->presumed, next);
+    }
+}
+
+static void visit(void *ctx, const struct tracking_item *stored)
+{
+    const struct walk *w = ctx;
+    const uint64_t next = noted_next(w->tracking, stored->key, stored->value);
+    w->each(w->ctx,
+            &(struct lag_entry){stored->key, stored->value, next == w->presumed ? w->bounds->first : next});
+}
+
+// A segment that began without the notes may be the empty one with which a quiet stream expires. The consumer
+// that has come closest to it then gets the benefit of the doubt.
+void lag_each(const struct tracking *t, const struct lag_bounds *b,
+              void (*each)(void *ctx, const struct lag_entry *e), void *ctx)
+{
+    struct walk w = {.tracking = t, .bounds = b, .each = each, .ctx = ctx};
+    uint64_t noted_from;
+    const bool has_notes = tracking_get(t, TRACKING_RESUMES_FROM, span_str(""), &noted_from);
+    if (b->has_max_age && (!has_notes || b->first < noted_from)) {
+        tracking_each_latest(t, TRACKING_OFFSET, UINT64_MAX, find_presumed, &w);
+    }
+    tracking_each_latest(t, TRACKING_OFFSET, UINT64_MAX, visit, &w);
+}
+
+struct note {
+    struct tracking *tracking;
+    uint64_t messages_end, at;
+};
+
+static void note_resume(void *ctx, const struct lag_entry *e)
+{
+    const struct note *n = ctx;
+    if (e->next >= n->messages_end && noted_next(n->tracking, e->reference, e->offset) < n->at) {
+        tracking_set(n->tracking,
+                     &(struct tracking_item){.kind = TRACKING_RESUME, .key = e->reference, .value = n->at});
+    }
+}
+
+void lag_note_chunk(struct tracking *t, const struct lag_bounds *b, uint64_t at, bool starts_segment,
+                    uint64_t recent)
+{
+    struct note note = {t, b->messages_end, at};
+    uint64_t noted_from;
+    if (starts_segment) {
+        lag_each(t, b, note_resume, &note);
+    } else if (b->messages_end < at) {
+        struct walk w = {.tracking = t, .bounds = b, .each = note_resume, .ctx = &note};
+        tracking_each_latest(t, TRACKING_OFFSET, recent, visit, &w);
+    }
+    if (starts_segment && !tracking_get(t, TRACKING_RESUMES_FROM, span_str(""), &noted_from)) {
+        tracking_set(
+            t, &(struct tracking_item){.kind = TRACKING_RESUMES_FROM, .key = span_str(""), .value = at});
+    }
+}
