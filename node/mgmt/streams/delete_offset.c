@@ -59,6 +59,6 @@ static const struct mgmt_op ops[] = {
              "that is "
              "gone for good. If that one returns, it starts as a new consumer does.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_OVER_URL},
 };
 MGMT_SUBJECT(mgmt_delete_offset_ops, "Streams", ops);
