@@ -8,6 +8,8 @@ from kombu.transport import pyamqp
 # The manual's line, without which Celery stays with a RabbitMQ that refuses it.
 pyamqp.Transport.recoverable_connection_errors += (amqp.NotAllowed,)
 app = Celery("celery_worker", broker=os.environ["AMQP_URLS"].replace(" ", ";"))
+if "MAX_PRIORITY" in os.environ:
+    app.conf.update(task_queue_max_priority=int(os.environ["MAX_PRIORITY"]), task_default_priority=5)
 
 
 class LogConnections(bootsteps.StartStopStep):

@@ -9,7 +9,7 @@ import json
 import tempfile
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -21,7 +21,7 @@ from real_rabbitmq import RabbitMQ
 from standby_sites import StandbySite
 from switch import PASSWORD, Switch, put
 from waiting import wait_until
-from warren import LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build
+from warren import AS_SHIPPED, LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build
 from worker_teams import PREFETCH, Costs
 
 pytestmark = pytest.mark.long
@@ -41,8 +41,8 @@ def class_path(tmp_path_factory):
 
 # ---- the brokers: each gives the applications' target, and what the operation works on ----
 
-def new_cluster(nodes=3, programs=build):
-    return Cluster(nodes, FOR_OLD_CELERY, {"WARREN_PROTOCOLS": "mqtt", "WARREN_BUILD": programs})
+def new_cluster(nodes=3, programs=build, **env):
+    return Cluster(nodes, FOR_OLD_CELERY, {"WARREN_PROTOCOLS": "mqtt", "WARREN_BUILD": programs, **env})
 
 
 def new_site(broker):
@@ -52,8 +52,8 @@ def new_site(broker):
 
 
 @contextlib.contextmanager
-def one_cluster(programs=build):
-    with new_cluster(programs=programs) as cluster:
+def one_cluster(programs=build, **env):
+    with new_cluster(programs=programs, **env) as cluster:
         yield Target([cluster], VHOST), new_site(cluster)
 
 
@@ -76,19 +76,19 @@ def follow(primary, standby):
 
 
 @contextlib.contextmanager
-def two_sites():
+def two_sites(**env):
     """The second is a standby from the start, because Spring tries its addresses in a random order."""
-    with new_cluster() as first, new_cluster(1) as second:
+    with new_cluster(**env) as first, new_cluster(1, **env) as second:
         sites = new_site(first), new_site(second)
         follow(*sites)
         yield Target([first, second], VHOST), sites
 
 
 @contextlib.contextmanager
-def two_brokers(version=None):
+def two_brokers(version=None, **env):
     """Without a version, a second Warren stands in for RabbitMQ."""
-    other = RabbitMQ(version, FOR_OLD_CELERY, PLUGINS) if version else new_cluster(1)
-    with other, new_cluster() as warren, Switch(other, warren) as switch:
+    other = RabbitMQ(version, FOR_OLD_CELERY, PLUGINS) if version else new_cluster(1, **env)
+    with other, new_cluster(**env) as warren, Switch(other, warren) as switch:
         put(other, "vhosts", switch.vhost, default_queue_type="classic")
         yield Target([other, warren], switch.vhost, switch.user, PASSWORD), switch
 
@@ -101,8 +101,9 @@ def set_engine(site, engine):
         return {len(row["members"]) for row in rows
                 if row["type"] == "classic" and row["name"].endswith((".jobs", ".results"))}
 
-    site.ctl("set_policy", "--apply-to", "classic_queues", "engine", r"\.(jobs|results)$",
-             json.dumps({"consensus-engine": engine}))
+    if engine == "solo" or engines() != {3}:
+        site.ctl("set_policy", "--apply-to", "classic_queues", "engine", r"\.(jobs|results)$",
+                 json.dumps({"consensus-engine": engine}))
     wait_until(lambda: engines() == {3 if engine == "raft" else 1}, f"the engine {engine}", details=engines)
 
 
@@ -279,6 +280,12 @@ OPERATIONS = {
     "outage": Operation(outage, libraries=()),
     "other_subscriber": Operation(restart_other_subscriber, libraries=("pika",)),
 }
+# The same with the settings of `make cluster` and queues without a type. The rows that are left out need a
+# release's program, or are about the delivery limit, which those queues do not have.
+OPERATIONS |= {
+    f"{name}_without_types": replace(row, brokers=functools.partial(row.brokers, **AS_SHIPPED), queue_type="",
+                                     like=row.like or name)
+    for name, row in OPERATIONS.items() if not name.startswith(("upgrade", "crash_loop", "outage"))}
 
 
 def bound(row, application):

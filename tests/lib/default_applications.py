@@ -38,6 +38,7 @@ COMMANDS = {
     "stream": [*JAVA, "StreamWorker"],
 }
 OWN_QUEUE_TYPES = {"celery": "classic", "stream": "stream"}  # Celery 5.2 cannot use a quorum queue.
+MAX_PRIORITY = 10  # Of Celery's queues, where they have no type.
 JOB_STEP_S = 0.02
 TEAM_SIZES = {"team": 4, "single_active": 1}
 
@@ -87,9 +88,11 @@ class Pipeline:
     runs_counted: int = 0
 
     def declare(self, channel, queue_type: str) -> None:
-        """An MQTT worker takes its jobs from the queue of its session."""
+        """An MQTT worker takes its jobs from the queue of its session. `queue_type` may be empty."""
         is_mqtt = self.name.startswith("mqtt")
         arguments = {"x-queue-type": OWN_QUEUE_TYPES.get(self.name, queue_type)}
+        if not queue_type and self.name != "stream":
+            arguments = {"x-max-priority": MAX_PRIORITY} if self.name == "celery" else {}
         for queue in ("results",) if is_mqtt else ("jobs", "results"):
             channel.queue_declare(f"{self.name}.{queue}", durable=True, arguments=arguments)
         if is_mqtt:
@@ -168,6 +171,8 @@ class Applications:
                 pipeline.declare(connection.channel(), self.queue_type)
         env = dict(os.environ, **self.target.environment(), CLASSPATH=self.class_path, C_FORCE_ROOT="1",
                    PYTHONPATH=str(Path(__file__).parent))
+        if not self.queue_type:
+            env["MAX_PRIORITY"] = str(MAX_PRIORITY)
         for pipeline in self.pipelines:
             with pipeline.log.open("a") as log:
                 pipeline.process = subprocess.Popen(COMMANDS[pipeline.name], cwd=SOURCES, env=env, stdout=log,

@@ -82,7 +82,7 @@ class Team:
         self.sent, self.first_job, self.disconnects = 0, 1, 0
         self.results: list[tuple[int, int]] = []  # Pairs of a job and the worker that did it.
         with connect(urls) as connection:
-            channel, arguments = connection.channel(), {"x-queue-type": queue_type}
+            channel, arguments = connection.channel(), {"x-queue-type": queue_type} if queue_type else {}
             single = {"x-single-active-consumer": True} if size == 1 else {}
             channel.queue_declare(self.jobs_queue, durable=True, arguments=arguments | single)
             channel.queue_declare(self.results_queue, durable=True, arguments=arguments)
