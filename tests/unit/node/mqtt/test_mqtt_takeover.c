@@ -534,6 +534,55 @@ START_TEST(an_unanswered_change_of_qos_does_not_change_a_later_subscription)
 }
 END_TEST
 
+static void count_bindings_of_topic(void *ctx, const json_t *answer)
+{
+    char *rows = json_dumps(json_object_get(answer, "rows"), 0);
+    ck_assert_ptr_nonnull(rows);
+    *(int *)ctx = 0;
+    for (const char *at = rows; (at = strstr(at, "\"topic\"")) != NULL; at++) {
+        ++*(int *)ctx;
+    }
+    free(rows);
+}
+
+static void note_success(void *ctx, const json_t *answer)
+{
+    *(bool *)ctx = answer && json_integer_value(json_object_get(answer, "exit")) == 0;
+}
+
+enum { WRITE_MOMENTS = 4 };
+
+// The version of the queue's record guards the removal of a clean session's binding. An operator changes that
+// record, and the client's node hears of it late. The variant chooses an UNSUBSCRIBE or a change of QoS, and
+// its moment.
+START_TEST(a_binding_goes_although_its_guard_was_stale)
+{
+    const uint32_t leader = world_metadata_leader(fixture.world), far = leader % 3 + 1;
+    const bool is_move = _i >= WRITE_MOMENTS;
+    struct peer *p = open_with_both_queues((struct login){.node = far, .id = "device"});
+    const struct world_link slow = {.bits_per_s = 1000000000, .delay_ns = 40 * SIM_MS, .queue_ns = SIM_MS};
+    world_set_link(fixture.world, far, 0, slow);
+    bool is_updated = false;
+    world_command(fixture.world, leader,
+                  world_request("update_queue", "mqtt-subscription-deviceqos1", "--set=x-max-length=1000",
+                                "--accept-loss=true", NULL),
+                  note_success, &is_updated);
+    wait_ms(60 * (uint64_t)(_i % WRITE_MOMENTS));
+    if (is_move) {
+        mqtt_add_subscribe(p, "topic", 0);
+    } else {
+        mqtt_add_unsubscribe(p, "topic");
+    }
+    ck_assert_uint_eq(mqtt_expect(p, is_move ? MQTT_SUBACK : MQTT_UNSUBACK), MQTT_SUCCESS);
+    int bindings = -1;
+    world_command(fixture.world, far, world_request("list_bindings", "routing_key", NULL),
+                  count_bindings_of_topic, &bindings);
+    wait_ms(1000);
+    ck_assert_int_eq(bindings, is_move ? 1 : 0);
+    ck_assert(is_updated);
+}
+END_TEST
+
 int main(void)
 {
     Suite *suite = suite_create("mqtt_takeover");
@@ -567,5 +616,6 @@ int main(void)
                         2 * CUT_MOMENTS);
     tcase_add_loop_test(quick, an_unanswered_change_of_qos_does_not_change_a_later_subscription, 0,
                         2 * CUT_MOMENTS);
+    tcase_add_loop_test(quick, a_binding_goes_although_its_guard_was_stale, 0, 2 * WRITE_MOMENTS);
     return run_parts(suite);
 }
