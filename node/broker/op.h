@@ -40,6 +40,7 @@ struct op {
     bool is_held;       // It has a driver and has met the conditions. That holds while its record has that version.
     bool is_decided;    // That queue has met the conditions, and has deleted itself.
     uint32_t count_timeout_ms;  // Of the last question for its counts.
+    bool may_be_outdated;       // An unbind has passed the gate without a proof.
     bool needs_counts;          // As in queues.h.
     uint32_t declared;  // How often: others may make and delete the same meanwhile.
 };

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // exchange.declare, exchange.delete, bind and unbind. Each makes its checks in the order in which RabbitMQ
 // makes them, and is one command.
+#include "node/base/gate.h"
 #include "node/base/reply_code.h"
 #include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/routing/binding_exists.h"
@@ -325,9 +326,14 @@ void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct bro
 
 static void bind_committed(struct op *op, const struct meta_result *r)
 {
+    // If that happened after the request had arrived, the unbind counts as having come first.
+    const bool is_made_again = op->is_unbind && (r->rc == RC_CONFLICT || r->rc == RC_EXISTS);
     if (op_guard_has_failed(op, r)) {
         op_refuse(op, RC_STALE, REPLY_PRECONDITION_FAILED, "the binding is kept, because a client may have begun to use it");
-    } else if (op->is_unbind && (r->rc == RC_OK || r->rc == RC_NOT_FOUND)) {
+    } else if (is_made_again && op->may_be_outdated) {
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true,
+                "the binding was made again while this node had outdated definitions, and is kept; try again");
+    } else if (op->is_unbind && (r->rc == RC_OK || r->rc == RC_NOT_FOUND || is_made_again)) {
         char leaf[LEAF_BYTES + 1];
         binding_leaf(op->key, op->arguments, leaf);
         op_ok_deleted(op, path_binding(span_str(op->vhost), op->source, op->to_queue, op->destination, span_str(leaf)));
@@ -343,6 +349,18 @@ static void bind_committed(struct op *op, const struct meta_result *r)
     }
 }
 
+// A command can be delayed between nodes until its client has given up. So it removes only the binding that this
+// node knows now, and none that is made later.
+static void delete_known_binding(struct op *op, const struct meta_path *path, struct span leaf, struct meta_command *c)
+{
+    const struct broker_config *config = &op->broker->config;
+    struct broker_vhost *v = op_vhost(op);
+    const struct exchange *source = v ? vhost_exchange(v, op->source) : NULL;
+    const struct binding *known = source ? exchange_binding(source, op->to_queue, op->destination, leaf) : NULL;
+    op->may_be_outdated = gate_trouble(metastore_gate(config->metastore, config->worker)) != RC_OK;
+    meta_delete(c, path, known ? META_IF_VERSION : META_IF_ABSENT, known ? known->version : 0);
+}
+
 static void bind_submit(struct op *op)
 {
     char leaf[LEAF_BYTES + 1];
@@ -355,8 +373,10 @@ static void bind_submit(struct op *op)
     struct meta_command c;
     meta_command_init(&c);
     op_require_guard(op, &c);
-    if (op->is_unbind) {
+    if (op->is_unbind && op->guard_depth > 0) {
         meta_delete(&c, &path, META_IF_ANY, 0);
+    } else if (op->is_unbind) {
+        delete_known_binding(op, &path, span_str(leaf), &c);
     } else {
         Warren__BindingRecord r = WARREN__BINDING_RECORD__INIT;
         r.key.data = (uint8_t *)(uintptr_t)op->key.ptr;

@@ -384,6 +384,11 @@ bool metastore_await_entry_visible(struct metastore *m, uint32_t worker, const s
     (void)p;
     return metastore_await_visible(m, worker, done, ctx);
 }
+struct gate *metastore_gate(struct metastore *m, uint32_t worker)
+{
+    (void)m, (void)worker;
+    return NULL;
+}
 bool metastore_is_proven_current(struct metastore *m, uint32_t worker)
 {
     (void)m;

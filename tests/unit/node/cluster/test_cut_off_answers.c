@@ -54,12 +54,17 @@ static void bind_with(struct peer *p, const char *queue, const char *key)
     ck_assert(peer_has_received(p, BIND_OK));
 }
 
-static void unbind(struct peer *p, const char *queue)
+static void put_unbind(struct peer *p, const char *queue)
 {
     amqp_send_queue_unbind(&p->out, 1,
                            &(struct amqp_queue_unbind){.queue = span_str(queue),
                                                        .exchange = span_str("amq.topic"),
                                                        .routing_key = span_str(queue)});
+}
+
+static void unbind(struct peer *p, const char *queue)
+{
+    put_unbind(p, queue);
     request(p);
 }
 
@@ -95,6 +100,44 @@ START_TEST(a_binding_that_the_majority_has_removed_is_made_again)
     heal();
     ck_assert(!is_closed(local, DIALECT_AMQP09));
     expect_route_to(queue, 1);
+}
+END_TEST
+
+// The cut holds back an unbind until the application has repeated it on another node, and has bound again. In
+// the second variant, the binding was gone already.
+START_TEST(an_unanswered_unbind_does_not_remove_a_later_binding)
+{
+    ck_assert_uint_ne(world_metadata_leader(fixture.world), CUT);
+    if (_i == 1) {
+        unbind(admin, "shared");
+    }
+    const struct world_link slow = {.bits_per_s = 1000000000, .delay_ns = 20 * SIM_MS, .queue_ns = SIM_MS};
+    world_set_link(fixture.world, CUT, 0, slow);
+    put_unbind(local, "shared");
+    world_socket_send(local->socket, buf_span(&local->out));
+    wait_ms(10);
+    ck_assert(world_inject(fixture.world, WORLD_CUT_OFF, CUT, 0, 7000 * SIM_MS));
+    peer_close(local);
+    wait_ms(2000);
+    unbind(admin, "shared");
+    wait_ms(1500);
+    bind_with(admin, "shared", "shared");
+    wait_ms(12000);
+    expect_route_to("shared", 1);
+}
+END_TEST
+
+// The node has missed that the binding was made again, so it must not answer that it is gone.
+START_TEST(an_unbind_from_outdated_definitions_is_refused)
+{
+    cut();
+    unbind(admin, "shared");
+    bind_with(admin, "shared", "shared");
+    wait_ms(healed_at - 2000 - now_ms());
+    unbind(local, "shared");
+    heal();
+    ck_assert(peer_has_received(local, span_str("made again")));
+    expect_route_to("shared", 1);
 }
 END_TEST
 
@@ -314,6 +357,8 @@ int main(void)
     tcase_add_checked_fixture(tests, set_up, fixture_end);
     tcase_set_timeout(tests, 60);
     tcase_add_loop_test(tests, a_binding_that_the_majority_has_removed_is_made_again, 0, 4);
+    tcase_add_loop_test(tests, an_unanswered_unbind_does_not_remove_a_later_binding, 0, 2);
+    tcase_add_test(tests, an_unbind_from_outdated_definitions_is_refused);
     tcase_add_test(tests, a_queue_that_the_majority_has_deleted_is_made_again);
     tcase_add_test(tests, an_exchange_that_the_majority_has_deleted_is_made_again);
     tcase_add_test(tests, a_stomp_queue_that_the_majority_has_deleted_is_made_again);
