@@ -43,27 +43,27 @@ void node_post_management(void *ctx, uint32_t worker, void (*fn)(void *arg), voi
 
 // What a replica that a queue's record names has here. In a store that is damaged as a whole, nothing may
 // mean that all is lost: what was recorded before the projection was proven fresh may have promised something
-// (law 2). Queues that are made later begin like everywhere.
+// (law 2). So may a successor whose records the damage hides, if a record that was behind has given their log to the
+// replica before. Queues that are made later begin like everywhere.
 static const struct store_group *node_memory(void *ctx, uint64_t group, uint64_t replica_id)
 {
     struct node *n = ctx;
     struct node_worker *w = &n->workers[node_worker_of(n, group)];
     struct recovered *found = map_get(&n->cluster.recovered, group);
-    if (found) {
+    if (found && !found->is_taken) {
         // Given once: a replica that comes here again after its group was deleted begins like everywhere. Who is
         // named by a record that is behind does not get it (RC_STALE of host_group_add).
-        const bool is_first = !found->is_taken;
-        found->is_taken |= found->group.replica_id <= replica_id;
-        return is_first ? &found->group : NULL;
+        found->is_taken = found->group.replica_id <= replica_id;
+        return &found->group;
     }
-    if (atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed)) {
+    if (atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed) || (found && !found->group.is_hiding)) {
         return NULL;
     }
-    if (n->cluster.force.was_on) {
+    if (!found && n->cluster.force.was_on) {
         w->lost = (struct store_group){.group = group, .is_alone = true};
         return &w->lost;
     }
-    if (!n->cluster.is_memory_lost) {
+    if (!found && !n->cluster.is_memory_lost) {
         return NULL;
     }
     log_warning("%s: nothing is left of this node's replica in a damaged store: it neither votes nor "
