@@ -130,9 +130,10 @@ def test_a_copy_is_shown_while_it_lasts(cluster, top):
 
 @needs_strace
 def test_the_copy_of_a_stream_has_its_node_and_its_bytes(cluster, top):
+    """The leader's reads are what is held up. A write that hangs would have n3 shown as slow."""
     cluster.declare("n1", "log", {"x-queue-type": "stream"})
     cluster.lead("log", "n1")
-    with injected_in_process(cluster.pid("n3"), "pwrite64,pwritev,pwritev2", "delay_enter=3000000"):
+    with injected_in_process(cluster.pid("n1"), "pread64,preadv,preadv2", "delay_enter=3000000"):
         with away(cluster, "pause", "n3"):
             top.see("n3@localhost no answer")
             Backlog(cluster, "log").add(64)
