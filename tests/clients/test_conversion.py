@@ -69,7 +69,8 @@ def test_every_pair_of_protocols_converts_as_recorded(node, queue_type):
     seen = conversion.observe(ports, "/", queue_type)
     assert seen.keys() == RECORDED.keys()
     for case, fields in seen.items():
-        if case.startswith(("MQTT", "AMQP 0-9-1, every property")) and case.endswith("to stream from a stream"):
+        is_inexact = case.startswith(("MQTT", "AMQP 0-9-1, every property"))
+        if is_inexact and case.endswith("to stream from a stream"):
             del fields[ORIGINAL]
         assert fields == with_intended_differences(case, RECORDED[case]), case
 

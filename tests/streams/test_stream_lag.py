@@ -40,12 +40,13 @@ def lags(cluster, stream, node="n1"):
 
 def named(cluster, stream, node="n1"):
     """The check under which doctor names each reference."""
-    return {offset["reference"]: finding["check"] for finding in all_findings(cluster, node, "--queue", stream)
-            for offset in finding.get("offsets", ())}
+    findings = all_findings(cluster, node, "--queue", stream)
+    return {offset["reference"]: f["check"] for f in findings for offset in f.get("offsets", ())}
 
 
 def first_offset(cluster, stream, node="n1"):
-    return min(row["first_offset"] for row in cluster.json(node, "stream_status", stream) if row["role"] != "down")
+    rows = cluster.json(node, "stream_status", stream)
+    return min(row["first_offset"] for row in rows if row["role"] != "down")
 
 
 def scraped(cluster, stream, nodes=NODES):
@@ -107,7 +108,7 @@ def test_doctor_warns_before_the_limit_on_size_passes_an_offset_and_its_command_
         assert "healthy" not in named(cluster, stream, "n3")
     assert seen[:15] == [None] * 15 and seen[18] == "offset_at_risk"
     assert named(cluster, stream) == {odd: "offset_passed"}
-    assert lags(cluster, stream)[odd][1] == first_offset(cluster, stream) - 2  # Without its message and store.
+    assert lags(cluster, stream)[odd][1] == first_offset(cluster, stream) - 2  # Less its message and store.
     [finding] = [f for f in all_findings(cluster) if f.get("queue") == stream]
     assert run_line(cluster, "n2", re.search("warrenctl list.*", finding["steps"][0]).group())
     assert run_line(cluster, "n2", finding["last_resort"])
@@ -135,7 +136,7 @@ def test_a_consumer_that_had_read_everything_has_missed_nothing_when_the_stream_
     store(client, stream, idle=9)
     assert [lags(cluster, stream)[name] for name in ("idle", "other")] == [(0, 0), (0, 0)]
     client.write(0, 11, [b"later"])
-    wait_until(lambda: named(cluster, stream).get("idle") == "offset_passed", "the new message to expire unread")
+    wait_until(lambda: named(cluster, stream).get("idle") == "offset_passed", "the new message to expire")
 
 
 def test_doctor_warns_before_the_limit_on_age_passes_an_offset(cluster, client):
@@ -249,7 +250,8 @@ def test_it_works_beside_nodes_of_the_previous_release():
                 aged = new_stream(client, {"max-age": "1s"} | local)
                 client.write(0, 1, [b"m"] * 10)
                 store(client, aged, down=5, idle=9)
-            wait_until(lambda: first_offset(cluster, sized) > 0 and first_offset(cluster, aged) > 9)  # noqa: B023
+            wait_until(lambda: first_offset(cluster, sized) > 0)  # noqa: B023
+            wait_until(lambda: first_offset(cluster, aged) > 9)  # noqa: B023
             assert leader_of(cluster, sized) == leader_of(cluster, aged) == leader
             assert {name: lag for name, (lag, _) in lags(cluster, sized, "n3").items()} == {
                 "down": 36, "done": 0, "behind": 2}

@@ -260,7 +260,7 @@ def test_consumers_counts_the_readers_of_other_replicas_after_a_failover(cluster
         cluster.do("kill", leader)
         wait_until(lambda: cluster.leader(first, stream) in (first, second), "a new leader")
         try:
-            wait_until(lambda: cluster.queue_row(first, stream, "consumers")["consumers"] == 2, "both readers")
+            wait_until(lambda: cluster.queue_row(first, stream, "consumers")["consumers"] == 2, "two readers")
         finally:
             cluster.do("start", leader)
             cluster.do("await", leader)
