@@ -173,7 +173,7 @@ def test_many_keys_share_the_steps_of_a_topic_permission(single, api):
 
 
 def test_work_that_is_not_sliced_fails_the_check(single, api):
-    """The bindings of a headers exchange are all tried in one turn."""
+    """Bindings of a headers exchange that are too large for its index are all tried in one turn."""
     api.put("exchanges/%2F/unsliced", {"type": "headers"})
     wanted = {f"h{k}": 0 for k in range(1000)}
     bindings = [{"source": "unsliced", "destination": QUEUES[2], "destination_type": "queue",

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Headers exchanges (data-plane §2.2): binding arguments against the message's header table.
-#include "node/broker/routing/exchange_type.h"
+#include "node/broker/routing/headers_index.h"
 #include <stdlib.h>
 
 enum { SEARCHED_BYTES_MAX = 512 };  // A larger header table is sorted once, not searched for each binding.
+
+enum { BYTES_PER_TRY = 32 };  // Looking up this much of a header table costs about as much as trying a binding.
 
 enum match_kind { MATCH_ALL, MATCH_ANY, MATCH_ALL_X, MATCH_ANY_X };
 
@@ -101,6 +103,12 @@ static bool find_header(const struct routing *r, struct span key, struct table_v
     return true;
 }
 
+static bool is_compared(enum match_kind kind, struct span key)
+{
+    return kind == MATCH_ALL_X || kind == MATCH_ANY_X ? !span_equal(key, span_str("x-match"))
+                                                      : !span_starts_with(key, "x-");
+}
+
 static bool headers_match(struct span arguments, const struct routing *message)
 {
     enum match_kind kind;
@@ -109,11 +117,10 @@ static bool headers_match(struct span arguments, const struct routing *message)
         return false;
     }
     bool is_any = kind == MATCH_ANY || kind == MATCH_ANY_X;
-    bool sees_x = kind == MATCH_ALL_X || kind == MATCH_ANY_X;
     struct table_reader r = table_reader_of(arguments);
     struct span key;
     while (table_next(&r, &key, &value)) {
-        if (span_equal(key, span_str("x-match")) || (!sees_x && span_starts_with(key, "x-"))) {
+        if (!is_compared(kind, key)) {
             continue;
         }
         bool is_there = find_header(message, key, &header);
@@ -128,18 +135,54 @@ static bool headers_match(struct span arguments, const struct routing *message)
     return !is_any;
 }
 
+// A binding that needs all its arguments is filed under the one that the fewest others are.
+static void headers_add(struct exchange *x, struct binding *b)
+{
+    enum match_kind kind;
+    struct table_value value;
+    uint64_t keys[HEADERS_INDEX_KEYS_MAX];
+    uint32_t count = 0;
+    const bool is_any = parse_kind(binding_arguments(b), &kind, &value) && (kind == MATCH_ANY || kind == MATCH_ANY_X);
+    struct table_reader r = table_reader_of(binding_arguments(b));
+    for (struct span name; table_next(&r, &name, &value);) {
+        if (!is_compared(kind, name)) {
+            continue;
+        }
+        if (count == HEADERS_INDEX_KEYS_MAX) {
+            count = 0;
+            break;
+        }
+        const uint64_t key = headers_index_key(name, &value);
+        if (is_any || count == 0) {
+            keys[count++] = key;
+        } else if (headers_index_count(x, key) < headers_index_count(x, keys[0])) {
+            keys[0] = key;
+        }
+    }
+    headers_index_add(x, b, keys, count);
+}
+
+static void try_binding(struct routing *r, const struct binding *b)
+{
+    if (headers_match(binding_arguments(b), r)) {
+        routing_follow(r, b);
+    }
+}
+
 static void headers_route(struct exchange *x, struct routing *r)
 {
     r->is_cacheable = false;
     if (r->headers.len > SEARCHED_BYTES_MAX && r->sorted_headers.len == 0) {
         sort_headers(r->headers, &r->sorted_headers);
     }
+    if (map_count(&x->by_leaf) > r->headers.len / BYTES_PER_TRY) {
+        headers_index_visit(x, r, try_binding);
+        return;
+    }
     list_each(item, &x->bindings) {
-        const struct binding *b = list_entry(item, struct binding, in_source);
-        if (headers_match(binding_arguments(b), r)) {
-            routing_follow(r, b);
-        }
+        try_binding(r, list_entry(item, struct binding, in_source));
     }
 }
 
-const struct exchange_kind headers_exchange = {.name = "headers", .check_binding = headers_check, .match = headers_route};
+const struct exchange_kind headers_exchange = {
+    .name = "headers", .check_binding = headers_check, .add = headers_add, .remove = headers_index_remove, .match = headers_route};

@@ -3,6 +3,7 @@
 // links: node/broker proto/amqp09 gen node/base
 #include "tests/unit/node/broker_world.h"
 #include "node/base/slice.h"
+#include "node/base/steps.h"
 #include "node/base/turn.h"
 #include <stdio.h>
 
@@ -265,6 +266,100 @@ START_TEST(headers_match_all_any_and_presence)
     buf_deinit(&why);
     buf_deinit(&args);
     buf_deinit(&headers);
+}
+END_TEST
+
+enum { DRAWN_NAMES = 4, DRAWN_VALUES = 6, DRAWN_VOID = DRAWN_VALUES, DRAWN_ABSENT };
+
+// Each value has two encodings that are equal in a headers exchange. Returns which one each name got.
+static void draw_headers(struct rng *rng, struct buf *table, uint8_t drawn[DRAWN_NAMES])
+{
+    static const char *const names[DRAWN_NAMES] = {"a", "b", "c", "x-d"};
+    const struct table_value values[DRAWN_VALUES + 1][2] = {
+        {{TABLE_I8, .i = 1}, {TABLE_U32, .u = 1}},
+        {{TABLE_I16, .i = -2}, {TABLE_I64, .i = -2}},
+        {{TABLE_STRING, .bytes = span_str("1")}, {TABLE_BINARY, .bytes = span_str("1")}},
+        {{TABLE_F32, .f32 = 1.5f}, {TABLE_F64, .f64 = 1.5}},
+        {{TABLE_F64, .f64 = 0.0}, {TABLE_F64, .f64 = -0.0}},
+        {{TABLE_BOOL, .b = true}, {TABLE_BOOL, .b = true}},
+        {{.type = TABLE_VOID}, {.type = TABLE_VOID}}};
+    for (int i = 0; i < DRAWN_NAMES; i++) {
+        drawn[i] = rng_below(rng, 2) ? DRAWN_ABSENT : (uint8_t)rng_below(rng, DRAWN_VALUES + 1);
+        if (drawn[i] != DRAWN_ABSENT) {
+            table_put(table, span_str(names[i]), &values[drawn[i]][rng_below(rng, 2)]);
+        }
+    }
+}
+
+START_TEST(a_headers_exchange_routes_as_if_it_tried_every_binding)
+{
+    static const char *const kinds[] = {"all", "any", "all-with-x", "any-with-x"};
+    struct {
+        char queue[2];
+        struct buf arguments;  // Empty while it is not bound.
+        uint8_t kind, wanted[DRAWN_NAMES];
+    } all[26] = {0};
+    struct rng rng;
+    rng_seed(&rng, 1);
+    exchange("h", "headers", NULL);
+    for (int i = 0; i < 26; i++) {
+        all[i].queue[0] = (char)('a' + i);
+        queue(all[i].queue);
+    }
+    for (int round = 0; round < 5000; round++) {
+        const uint64_t n = rng_below(&rng, 26);
+        const bool was_bound = all[n].arguments.len > 0;
+        if (!was_bound) {
+            all[n].kind = (uint8_t)rng_below(&rng, 4);
+            draw_headers(&rng, &all[n].arguments, all[n].wanted);
+            table_put_text(&all[n].arguments, "x-match", kinds[all[n].kind]);
+        }
+        bind_args("h", "queue", all[n].queue, "", buf_span(&all[n].arguments), was_bound);
+        all[n].arguments.len = was_bound ? 0 : all[n].arguments.len;
+
+        struct buf headers = {0}, expected = {0};
+        uint8_t sent[DRAWN_NAMES];
+        draw_headers(&rng, &headers, sent);
+        for (int i = 0; i < 26; i++) {
+            int compared = 0, fitting = 0;
+            for (int k = 0; k < (all[i].kind < 2 ? DRAWN_NAMES - 1 : DRAWN_NAMES); k++) {
+                const uint8_t wanted = all[i].wanted[k];
+                compared += wanted != DRAWN_ABSENT;
+                fitting += sent[k] != DRAWN_ABSENT && (wanted == sent[k] || wanted == DRAWN_VOID);
+            }
+            if (all[i].arguments.len > 0 && (all[i].kind % 2 ? fitting > 0 : fitting == compared)) {
+                buf_printf(&expected, "%s%s", expected.len > 0 ? " " : "", all[i].queue);
+            }
+        }
+        buf_u8(&expected, 0);
+        ck_assert_str_eq(routed("h", "", buf_span(&headers)), (const char *)expected.ptr);
+        buf_deinit(&headers);
+        buf_deinit(&expected);
+    }
+    for (int i = 0; i < 26; i++) {
+        buf_deinit(&all[i].arguments);
+    }
+}
+END_TEST
+
+// All bindings share their first argument.
+START_TEST(a_headers_exchange_does_not_try_the_bindings_that_cannot_match)
+{
+    queue("a");
+    exchange("h", "headers", NULL);
+    struct buf table = {0};
+    uint64_t steps_with_few = 0;
+    for (int tenant = 0; tenant < 2000; tenant++) {
+        table.len = 0;
+        table_put_text(&table, "kind", "order");
+        table_put_i32(&table, "tenant", tenant);
+        bind_args("h", "queue", "a", "", buf_span(&table), false);
+        const uint64_t before = steps_taken;
+        ck_assert_str_eq(routed("h", "", buf_span(&table)), "a");
+        steps_with_few = tenant == 9 ? steps_taken - before : steps_with_few;
+        ck_assert(tenant <= 9 || steps_taken - before <= 2 * steps_with_few);
+    }
+    buf_deinit(&table);
 }
 END_TEST
 
@@ -591,6 +686,8 @@ int main(void)
     tcase_add_test(t, topic_words_match_as_the_specification_says);
     tcase_add_test(t, a_topic_word_may_have_any_number_of_followers);
     tcase_add_test(t, headers_match_all_any_and_presence);
+    tcase_add_test(t, a_headers_exchange_routes_as_if_it_tried_every_binding);
+    tcase_add_test(t, a_headers_exchange_does_not_try_the_bindings_that_cannot_match);
     tcase_add_test(t, exchange_graphs_are_cycle_safe_and_a_queue_is_reached_once);
     tcase_add_test(t, the_alternate_exchange_takes_what_no_binding_matched);
     tcase_add_test(t, a_match_on_an_exchange_that_drops_the_message_does_not_call_the_alternate);
