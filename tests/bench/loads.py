@@ -42,6 +42,7 @@ class Load:
     limit: Limit | None = None
     backlog: int = 0  # The consumer is measured alone, on a queue that holds up to this many messages.
     fill: str = ""  # The flags with which the stream of a replay is written.
+    is_first_replay: bool = False  # Each run reads a new stream.
     scheme: str = "amqp"
     pattern: str = ""  # The pattern and the queue type, as patterns.c takes them.
     stored_copies: int = 0  # If it is not 0, the bytes written are counted and divided by it.
@@ -122,6 +123,10 @@ LOADS = [
     # Fewer messages are in flight, so both brokers store smaller chunks.
     Load("stream-replay-small-chunks", "Stream replay, written with `-c 1000`", "--offset first",
          limit=Limit(1, 0), backlog=1000000, fill="-c 1000", scheme=STREAM),
+    Load("stream-replay-first", "Stream replay, the first after writing", "--offset first", backlog=1000000,
+         is_first_replay=True, scheme=STREAM),
+    Load("stream-replay-50", "Stream replay by 50 readers", "--offset first -y 50", backlog=1000000,
+         scheme=STREAM),
     Load("amqp10-quorum", "AMQP 1.0, quorum", f"-qq {BUSY}", limit=Limit(3, 1000), scheme="amqp10"),
     Load("mqtt-qos1", "MQTT QoS 1, persistent session", f"{CLASSIC} {BUSY}", limit=Limit(1, 1000),
          scheme="mqtt"),
@@ -198,6 +203,9 @@ class Meter:
             count, seconds = self.declare(load, 10)
             each = max(5, round(count / seconds * self.seconds / DECLARERS / 4))
             return self.repeat(lambda: self.declare(load, each))
+        if load.is_first_replay:
+            count, seconds = self.replay(load, uri)
+            return count / seconds
         if load.backlog and "--offset" in load.flags:
             return self.repeat(lambda: self.replay(load, uri))
         if load.backlog:
@@ -253,13 +261,15 @@ class Meter:
             delete_queue(self.broker, queue)
 
     def replay(self, load: Load, uri: str) -> tuple[int, float]:
-        """An uncounted replay comes first, because an idle stream may have left the page cache."""
-        if not self.full_stream or self.fill != load.fill:
+        """Uncounted replays bring the stream into the page cache, which takes Warren two."""
+        is_new = load.is_first_replay or not self.full_stream or self.fill != load.fill
+        if is_new:
             self.close()
             self.full_stream, self.fill = f"compare-{uuid.uuid4()}", load.fill
             perf(self.broker.stream, f"{load.fill} -u {self.full_stream} -y 0 -C {load.backlog}")
         settle()
-        perf(self.broker.stream, f"--offset first -u {self.full_stream} -p -x 0 -D {load.backlog} -z 60")
+        for _ in range(0 if load.is_first_replay else 2 if is_new else 1):
+            perf(self.broker.stream, f"--offset first -u {self.full_stream} -p -x 0 -D {load.backlog} -z 60")
         return self.consume(load, uri, self.full_stream, load.backlog)
 
     def declare(self, load: Load, each: int) -> tuple[int, float]:
