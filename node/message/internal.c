@@ -111,7 +111,8 @@ static bool filter_annotations(const struct amqp10_value *map, struct buf *to)
 static bool find_suspect_annotations(struct span message, struct amqp10_value *annotations)
 {
     struct amqp10_sections sections;
-    if (amqp10_sections_read(message, &sections) != RC_OK || !may_have_internal(sections.annotations.bytes)) {
+    if (!amqp10_sections_may_have_annotations(message) || amqp10_sections_read(message, &sections) != RC_OK ||
+        !may_have_internal(sections.annotations.bytes)) {
         return false;
     }
     *annotations = sections.annotations;

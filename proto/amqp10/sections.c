@@ -86,6 +86,24 @@ enum rc amqp10_sections_read(struct span message, struct amqp10_sections *out)
     return has_other_body && out->data_count > 0 ? RC_MALFORMED : RC_OK;
 }
 
+// It passes only over sections in their usual encoding: a descriptor of one byte, and a value with a size.
+bool amqp10_sections_may_have_annotations(struct span message)
+{
+    enum { SMALL_DESCRIPTOR = 0x0053, FIRST_WITH_SIZE = 0xa0, WIDE_SIZE = 0x10 };
+    struct reader r = reader_of(message);
+    while (reader_left(&r) > 0 && !r.is_bad) {
+        if (reader_u16be(&r) != SMALL_DESCRIPTOR || reader_u8(&r) == AMQP10_MESSAGE_ANNOTATIONS) {
+            return true;
+        }
+        const uint8_t format = reader_u8(&r);
+        if (format < FIRST_WITH_SIZE) {
+            return true;
+        }
+        reader_span(&r, format & WIDE_SIZE ? reader_u32be(&r) : reader_u8(&r));
+    }
+    return r.is_bad;
+}
+
 void amqp10_sections_join_data(const struct amqp10_sections *sections, struct buf *to)
 {
     struct reader r = reader_of(sections->body);

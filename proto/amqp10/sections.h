@@ -56,6 +56,8 @@ struct amqp10_sections {
 
 // Returns RC_MALFORMED unless `message` is a series of sections with the right types.
 MUST_USE enum rc amqp10_sections_read(struct span message, struct amqp10_sections *out);
+// Returns false only if amqp10_sections_read would find no message annotations. It is several times as fast.
+bool amqp10_sections_may_have_annotations(struct span message);
 // Appends the contents of all data sections.
 void amqp10_sections_join_data(const struct amqp10_sections *sections, struct buf *to);
 
