@@ -12,6 +12,7 @@
 //
 // Threads: any that may block; a file belongs to one thread at a time. `failed` is read and written atomically.
 #include "consensus/wal/disk.h"
+#include "node/base/file_cache.h"
 #include "node/base/file_space.h"
 #include "node/base/host_trouble.h"
 #include "node/base/log.h"
@@ -26,7 +27,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/file.h>
-#include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <sys/vfs.h>
@@ -460,31 +460,11 @@ static enum rc posix_read(struct disk_file *f, uint64_t offset, void *to, size_t
     return RC_OK;
 }
 
-// The mapping is only asked about, and never touched. Where that fails, as with larger pages, the answer is false.
-static bool lacks_pages(struct disk_file *f, uint64_t offset, size_t len)
-{
-    unsigned char present[FOLIO_BYTES / PAGE_BYTES];
-    len = min_size(len, FOLIO_BYTES);
-    void *map = mmap(NULL, len, PROT_NONE, MAP_SHARED, f->fd, (off_t)offset);
-    if (map == MAP_FAILED) {
-        return false;
-    }
-    memset(present, 1, sizeof(present));
-    bool lacks = false;
-    if (mincore(map, len, present) == 0) {
-        for (size_t page = 0; page < len / PAGE_BYTES; page++) {
-            lacks |= !(present[page] & 1);
-        }
-    }
-    munmap(map, len);
-    return lacks;
-}
-
 // Whatever a direct read leaves, for any reason, is read in the usual way, which also reports the errors.
 static enum rc posix_read_direct(struct disk_file *f, uint64_t offset, void *to, size_t len, size_t *got)
 {
     size_t direct = 0;
-    if (lacks_pages(f, offset, len) && fcntl(f->fd, F_SETFL, O_DIRECT) == 0) {
+    if (file_cache_lacks(f->fd, offset, len) && fcntl(f->fd, F_SETFL, O_DIRECT) == 0) {
         const ssize_t n = pread(f->fd, to, len, (off_t)offset);
         direct = n > 0 ? (size_t)n : 0;
         if (fcntl(f->fd, F_SETFL, 0) != 0) {

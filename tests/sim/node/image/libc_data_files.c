@@ -176,7 +176,7 @@ void *mmap(void *at, size_t len, int protection, int flags, int fd, off_t offset
 
 int mincore(void *map, size_t len, unsigned char *present)
 {
-    present[0] = (unsigned char)rng_below(kernel_rng(), 2);
+    memset(present, (int)rng_below(kernel_rng(), 2), len / (size_t)sysconf(_SC_PAGESIZE));
     return 0;
 }
 
