@@ -1,11 +1,10 @@
 """Only the leader keeps a backlog in the page cache. A follower that takes over reads it from disk."""
-import ctypes
-import mmap
 import os
 import statistics
 from pathlib import Path
 
 from load import Backlog, wrong_with
+from page_cache import cached_share
 from waiting import wait_until
 from warren import Cluster
 
@@ -13,14 +12,6 @@ FILE_BYTES = 4 << 20
 MESSAGES = 10000
 NODES = ("n1", "n2", "n3")
 CONF = f"warren.wal_file_bytes = {FILE_BYTES}\nwarren.step_back_when_slow = false\n"
-
-
-def cached_share(path):
-    with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY) as mapped:
-        pages = (ctypes.c_ubyte * (len(mapped) // mmap.PAGESIZE))()
-        address = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped)))
-        assert ctypes.CDLL(None).mincore(address, ctypes.c_size_t(len(pages) * mmap.PAGESIZE), pages) == 0
-    return sum(page & 1 for page in pages) / len(pages)
 
 
 def kept_files(cluster, node):

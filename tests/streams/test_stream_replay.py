@@ -2,13 +2,13 @@
 import os
 import random
 import re
-import subprocess
 from pathlib import Path
 
 import pytest
 
 import amqp10
 from metrics import Scrape
+from page_cache import cached_bytes
 from stream_client import Chunk, Code, MetadataUpdate
 from stream_files import content_of, damage, file_with, files, read_from, start
 from stream_testing import NODES, amqp_read, connect, new_stream
@@ -42,10 +42,6 @@ def bytes_read(cluster):
 def charged(cluster):
     scrape = Scrape(cluster.port("n1", "prometheus"))
     return max(scrape.values("warren_memory_share_used_bytes", kind="stream_reads"))
-
-
-def cached_bytes(path):
-    return int(subprocess.check_output(["fincore", "--bytes", "--noheadings", "--output", "RES", path]))
 
 
 def test_readers_of_the_same_chunks_share_the_reads_and_leave_no_memory_behind(single):
@@ -113,9 +109,9 @@ def test_only_what_is_replayed_twice_enters_the_page_cache():
         with open(path) as file:
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        if cached_bytes(path) > 0:
+        if cached_bytes([path]) > 0:
             pytest.skip("this file system keeps its files in memory")
         assert read_from(single, "n1", stream, len(messages)) == messages
-        assert cached_bytes(path) < 12 * MEGABYTE
+        assert cached_bytes([path]) < 12 * MEGABYTE
         assert read_from(single, "n1", stream, len(messages)) == messages
-        assert cached_bytes(path) > 20 * MEGABYTE
+        assert cached_bytes([path]) > 20 * MEGABYTE
