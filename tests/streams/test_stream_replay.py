@@ -64,7 +64,8 @@ def test_readers_of_the_same_chunks_share_the_reads_and_leave_no_memory_behind(s
 def test_readers_get_chunks_of_any_size_from_any_offset_and_node(cluster):
     choose = random.Random(1)
     sizes = [*[10] * 300, *(choose.choice((10, 3000, 70_000, 900_000)) for _ in range(100)), *[10] * 100]
-    stream, messages = fill(cluster, sizes, {"initial-cluster-size": 1, "stream-max-segment-size-bytes": 5_000_000})
+    arguments = {"initial-cluster-size": 1, "stream-max-segment-size-bytes": 5_000_000}
+    stream, messages = fill(cluster, sizes, arguments)
     restart(cluster)
     with connect(cluster) as other:
         assert other.subscribe(0, stream, "next") == Code.OK  # Reads are kept only beside another reader.

@@ -27,7 +27,7 @@ struct read_cache {
 };
 
 #define each_entry(e, cache)                                                                                 \
-    for (struct cached_run *e = (cache)->entries; e < (cache)->entries + ENTRIES_MAX; e++)
+    for (struct cached_run * (e) = (cache)->entries; (e) < (cache)->entries + ENTRIES_MAX; (e)++)
 
 static uint64_t first_index_of(const struct read_run *run)
 {
