@@ -11,6 +11,7 @@
 #include "node/connection/parts.h"
 #include "node/net/client_socket.h"
 #include "node/net/socket_unsent.h"
+#include "node/net/web_locality.h"
 #include "node/net/websocket_deflate.h"
 #include "node/net/websocket_frames.h"
 #include "node/net/websocket_upgrade.h"
@@ -185,14 +186,13 @@ static void refuse(struct websocket *w, int status, const char *why)
 // Only browsers send an origin, and they cannot be made to leave it out.
 static bool is_origin_allowed(const struct config_list *allowed, struct span origin)
 {
-    for (uint32_t i = 0; origin.ptr && i < allowed->count; i++) {
-        const char *item = allowed->items[i];
-        if (strcmp(item, "*") == 0 ||
-            (strlen(item) == origin.len && strncasecmp(item, (const char *)origin.ptr, origin.len) == 0)) {
-            return true;
-        }
-    }
-    return !origin.ptr || allowed->count == 0;
+    return !origin.ptr || allowed->count == 0 || web_origin_is_listed(allowed, origin);
+}
+
+static bool is_made_on_this_host(const struct config_list *allowed, const struct websocket_upgrade *u)
+{
+    return !u->is_forwarded && (!u->origin.ptr || web_origin_is_on_loopback(u->origin) ||
+                                web_origin_is_listed(allowed, u->origin));
 }
 
 static void accept_upgrade(struct websocket *w, struct websocket_upgrade *u)
@@ -212,6 +212,7 @@ static void accept_upgrade(struct websocket *w, struct websocket_upgrade *u)
         const uint32_t idle_ms = config_of(w)->idle_timeout_ms;
         connection_set_heartbeats(&w->outer, 0, idle_ms == CONFIG_UNLIMITED ? 0 : idle_ms);
         const struct endpoint *endpoint = w->socket->endpoint;
+        w->upgrading->peer.is_loopback &= is_made_on_this_host(&config_of(w)->origins, u);
         w->inner = endpoint->protocol->create(w->upgrading->service, w->socket, &w->upgrading->peer);
         assert(w->inner->is_reading);
         w->inner->io = &INNER_IO;

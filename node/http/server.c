@@ -8,6 +8,7 @@
 #include "node/http/request.h"
 #include "node/mgmt/free_memory.h"
 #include "node/net/fetch.h"
+#include "node/net/web_locality.h"
 #include <microhttpd.h>
 #include <netinet/in.h>
 #include <stdlib.h>
@@ -109,6 +110,27 @@ static uint64_t announced_bytes(const struct http_request *r)
     return http_header(r, "Transfer-Encoding") ? HTTP_CHUNKED : bytes - (bytes == HTTP_CHUNKED);
 }
 
+static enum MHD_Result find_proxy_header(void *is_found, enum MHD_ValueKind kind, const char *key,
+                                         const char *value)
+{
+    (void)kind, (void)value;
+    *(bool *)is_found |= web_is_proxy_header(span_str(key));
+    return MHD_YES;
+}
+
+static bool is_made_on_this_host(const struct http_request *r)
+{
+    const struct node_config *node = r->server->config->node;
+    const char *origin = http_header(r, "Origin"), *host = http_header(r, "Host");
+    bool is_forwarded = false;
+    MHD_get_connection_values(r->connection, MHD_HEADER_KIND, find_proxy_header, &is_forwarded);
+    if (is_forwarded || (host && !web_host_is_local(span_str(host), node->node_name))) {
+        return false;
+    }
+    return !origin || web_origin_is_on_loopback(span_str(origin)) ||
+           web_origin_is_listed(&node->http_allowed_origins, span_str(origin));
+}
+
 static struct http_request *begin(struct http_server *s, struct MHD_Connection *c, const char *url,
                                   const char *method)
 {
@@ -121,6 +143,7 @@ static struct http_request *begin(struct http_server *s, struct MHD_Connection *
     const int fd = MHD_get_connection_info(c, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
     r->client = map_get(&s->clients, (uint64_t)fd);
     r->peer = r->client->peer;
+    r->peer.is_loopback = r->peer.is_loopback && is_made_on_this_host(r);
     r->announced_bytes = announced_bytes(r);
     bridge_enter(r->client->bridge, BRIDGE_WORKING, 0);
     list_add_tail(&s->requests, &r->link);

@@ -3,6 +3,7 @@
 #include "node/net/websocket_upgrade.h"
 #include "node/base/base64.h"
 #include "node/base/percent.h"
+#include "node/net/web_locality.h"
 #include <openssl/sha.h>
 #include <strings.h>
 
@@ -130,6 +131,7 @@ int websocket_upgrade_read(struct span request, const char *const *subprotocols,
         is_upgrade |= is_word(name, "Connection") && has_token(value, "upgrade");
         is_websocket |= is_word(name, "Upgrade") && has_token(value, "websocket");
         has_version |= is_word(name, "Sec-WebSocket-Version") && is_known_version(value);
+        out->is_forwarded |= web_is_proxy_header(name);
         if (is_word(name, "Sec-WebSocket-Key")) {
             out->key = value;
         } else if (is_word(name, "Sec-WebSocket-Protocol")) {

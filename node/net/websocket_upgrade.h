@@ -10,6 +10,7 @@ struct websocket_upgrade {
     struct span origin;               // `ptr` is NULL without that header.
     const char *subprotocol;          // The first of ours that the client offers, or NULL.
     struct span scheme, credentials;  // Of the header Authorization. `scheme.ptr` is NULL without it.
+    bool is_forwarded;                // It has a header that proxies add.
     bool has_deflate;                 // The client offers permessage-deflate in a form that we accept.
     uint8_t window_bits;              // That offer's limit on our window, or 0.
 };

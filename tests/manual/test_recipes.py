@@ -37,10 +37,10 @@ def nginx(location, port, directory):
             process.terminate()
 
 
-def status_of(port, path, body=None):
+def status_of(port, path, body=None, login="admin:pw"):
     """Asks as a browser does on a page without TLS, which names its origin and sends no Sec-Fetch-Site."""
     origin = f"http://127.0.0.1:{port}"
-    headers = {"Authorization": "Basic " + base64.b64encode(b"guest:guest").decode(), "Origin": origin}
+    headers = {"Authorization": "Basic " + base64.b64encode(login.encode()).decode(), "Origin": origin}
     request = urllib.request.Request(origin + path, body, headers, method="PUT" if body else "GET")
     try:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
@@ -54,8 +54,12 @@ def test_nginx_serves_the_console_and_fails_as_the_guide_warns(tmp_path):
         port = cluster.port("n2", "http")  # No such node runs, so its port is free.
         location = block("nginx", "proxy_pass").replace("15672", str(cluster.port("n1", "http")))
         queue = "/warren/api/queues/%2F/orders"
+        cluster.ctl("n1", "add_user", "admin", "pw")
+        cluster.ctl("n1", "set_user_tags", "admin", "administrator")
+        cluster.ctl("n1", "set_permissions", "admin", ".*", ".*", ".*")
         with nginx(location, port, tmp_path):
             assert status_of(port, "/warren/") == 200
+            assert status_of(port, "/warren/api/definitions", login="guest:guest") == 401
             assert status_of(port, queue, b'{"durable": true}') == 201
             assert status_of(port, queue) == 200
         with nginx(re.sub(r"(proxy_pass .*);", r"\1/warren/;", location), port, tmp_path):
