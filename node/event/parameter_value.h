@@ -3,6 +3,5 @@
 #pragma once
 #include "node/base/buf.h"
 
-// Appends the entry "value" to a field table. Whatever stands under a name that suggests a secret is hidden,
-// and so is the whole value if the parameter has such a name. A URI loses its user, password and query.
+// Appends the entry "value" to a field table, as secret_filter leaves it.
 void parameter_value_put(struct buf *to, struct span parameter, const char *json);

@@ -98,7 +98,8 @@ static const struct mgmt_op diagnostic_ops[] = {
     {.name = "report",
      .help =
          "Prints the status, settings, clients and the contents of every vhost, for a request for support. "
-         "Secret settings are hidden, and it has no messages.",
+         "It has no messages. Secret settings, the credentials in URIs, and variables and parameters whose "
+         "names suggest a secret are hidden.",
      .flags = MGMT_IN_CLI | MGMT_HARMLESS},
     {.name = "erlang_cookie_sources",
      .help = "Says where this program finds the cluster secret.",

@@ -4,6 +4,7 @@
 #include "node/base/log.h"
 #include "node/base/trim.h"
 #include "node/config/config.h"
+#include "node/event/secret_filter.h"
 #include "node/mgmt/operation.h"
 #include "node/mgmt/parse.h"
 #include <openssl/evp.h>
@@ -52,8 +53,10 @@ static void os_env(struct mgmt_request *r)
         }
         json_t *key = json_span(span_of(*entry, (size_t)(equals - *entry)));
         const char *name = json_string_value(key);
-        json_t *value =
+        json_t *text =
             json_text(is_secret(r->mgmt->config.settings, name, equals + 1) ? "(hidden)" : equals + 1);
+        json_t *value = secret_filter(span_str(name), text);
+        json_decref(text);
         json_array_append_new(rows, json_pack("[o]", json_sprintf("%s=%s", name, json_string_value(value))));
         json_object_set_new(variables, name, value);
         json_decref(key);
