@@ -5,6 +5,7 @@ import datetime
 import decimal
 import json
 import os
+import re
 import select
 import socket
 import shutil
@@ -568,3 +569,17 @@ def test_a_source_without_guest_gets_a_warning_with_the_command(migration, targe
         assert hardened.run("--dry-run")["users", "guest"]["action"] == "warning"
         done = hardened.call("--keep-existing")
     assert done.returncode == 0 and "warrenctl delete_user guest" in done.stderr
+
+
+@pytest.mark.parametrize("password, action, left", [("guest", "delete", False), ("changed", "warning", True)])
+def test_a_whole_migration_deletes_a_factory_guest_that_the_source_lacks(password, action, left):
+    with Cluster(1) as source, Cluster(1) as new:
+        Api(source).put(path("users", "mover"), {"password": "pw", "tags": "administrator"})
+        source.ctl("n1", "set_permissions", "mover", ".*", ".*", ".*")
+        source.ctl("n1", "delete_user", "guest")
+        new.ctl("n1", "change_password", "guest", password)
+        command = ["migrate", "--from", f"http://mover:pw@127.0.0.1:{source.port('n1', 'http')}"]
+        for options, has_guest in ((["--dry-run"], True), ([], left)):
+            said = new.ctl("n1", *command, "--keep-existing", *options).stdout
+            assert re.search(rf"users\W+guest\W+{action}", said)
+            assert ("guest" in new.ctl("n1", "list_users").stdout) == has_guest

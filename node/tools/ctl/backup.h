@@ -32,8 +32,9 @@ json_t *backup_name(json_t *entry, const char *error);
 // Each gives an error answer. The first takes `answer`, and puts `prefix` and the queue before its text.
 json_t *backup_queue_error(const char *prefix, json_t *queue, json_t *answer);
 json_t *backup_file_error(const struct backup_file *f, const char *prefix);
-// With -p, leaves only that vhost and its users in the definitions. Gives an error if they have no such
-// vhost.
+// With -p, leaves only that vhost and its users in the definitions, and sets this flag in them. Gives an
+// error if they have no such vhost.
+#define BACKUP_ONE_VHOST "warren_one_vhost"
 json_t *backup_select_vhost(const struct target *t, json_t *definitions);
 // Appends a line for each entry of the array, with its "error". Of many, it shows only the first.
 void backup_list(struct buf *to, json_t *entries);

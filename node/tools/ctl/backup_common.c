@@ -155,6 +155,7 @@ json_t *backup_select_vhost(const struct target *t, json_t *definitions)
     add_users(users, json_object_get(definitions, "topic_permissions"));
     keep_named(definitions, "users", "name", users);
     keep_quotas(definitions, vhost, users);
+    json_object_set_new(definitions, BACKUP_ONE_VHOST, json_true());
     json_decref(vhosts);
     json_decref(users);
     return json_array_size(json_object_get(definitions, "vhosts")) > 0

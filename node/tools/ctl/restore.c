@@ -11,6 +11,7 @@
 #include "node/mgmt/definitions/old_entries.h"
 #include "node/mgmt/fields.h"
 #include "node/tools/ctl/arrival.h"
+#include "node/tools/ctl/factory_guest.h"
 #include "node/tools/ctl/interrupt.h"
 #include "node/tools/ctl/plan_rows.h"
 #include "node/tools/ctl/progress_line.h"
@@ -580,6 +581,16 @@ static json_t *with_advice(const struct restore *r, json_t *error)
     return error;
 }
 
+// It comes last, because the command itself may have logged in as that user.
+static json_t *delete_factory_guest(struct restore *r)
+{
+    json_t *error = factory_guest_delete(r->target);
+    if (!error) {
+        buf_printf(&r->warning, "the user guest was deleted, because " FACTORY_GUEST_REASON "\n");
+    }
+    return error;
+}
+
 // An interrupt takes effect between two batches of messages, so it never leaves half of the definitions.
 static json_t *load_all(struct restore *r)
 {
@@ -595,6 +606,7 @@ static json_t *load_all(struct restore *r)
     if (!error) {  // Otherwise the delay leaves time to go on with the restore.
         delay_expiry(r, 0);
     }
+    error = error || !r->plan.factory_guest ? error : delete_factory_guest(r);
     return error ? with_advice(r, error) : answer_restored(r);
 }
 

@@ -8,6 +8,7 @@
 #include "node/mgmt/fields.h"
 #include "node/queue/queue_type.h"
 #include "node/tools/ctl/arrival.h"
+#include "node/tools/ctl/factory_guest.h"
 #include "node/tools/ctl/plan_rows.h"
 #include <stdlib.h>
 
@@ -59,7 +60,7 @@ void restore_plan_deinit(struct restore_plan *p)
     json_t *const owned[] = {
         p->filled,      p->existing,      p->blocked,  p->replaced_queues, p->replaced_exchanges,
         p->differences, p->failures,      p->document, p->holds,           p->losses,
-        p->unjudged,    p->outside_links, p->poison};
+        p->unjudged,    p->outside_links, p->poison,   p->factory_guest};
     for (size_t i = 0; i < sizeof(owned) / sizeof(owned[0]); i++) {
         json_decref(owned[i]);
     }
@@ -379,6 +380,10 @@ json_t *restore_plan_make(struct restore_plan *p, json_t *definitions)
     json_t *present = json_object_get(answer, "object");
     error = check_poison(p, number_or(answer, "format", 0));
     p->existing = restore_index(json_object_get(present, "queues"));
+    if (!restore_names_queues(p->target) && !flag_at(definitions, BACKUP_ONE_VHOST)) {
+        p->factory_guest = json_incref(
+            factory_guest_find(json_object_get(definitions, "users"), json_object_get(present, "users")));
+    }
     for (size_t i = 0; i < sizeof(sections) / sizeof(sections[0]) && !error; i++) {
         const char *key = definitions_sections[sections[i].section].key;
         error = compare_section(p, &sections[i], json_object_get(definitions, key),

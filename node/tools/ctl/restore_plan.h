@@ -24,6 +24,8 @@ struct restore_plan {
 
     json_t *outside_links;  // As restore_links_choose gives them.
 
+    json_t *factory_guest;  // The entry of the user that is deleted at the end (factory_guest.h), or NULL.
+
     json_t *document;  // The definitions to write.
     json_t *holds;   // A document with the bindings of exchange_hold.h, to write before anything is deleted.
     bool has_holds;  // Those, or some that an interrupted restore has left.

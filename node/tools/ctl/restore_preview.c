@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // `warrenctl restore --dry-run`: the plan as a table. What is lost comes first.
+#include "node/tools/ctl/factory_guest.h"
 #include "node/tools/ctl/plan_rows.h"
 #include "node/tools/ctl/restore_plan.h"
 
@@ -60,6 +61,9 @@ static void add_outside_links(const struct restore_plan *p, json_t *rows)
 static void add_consequences(const struct restore_plan *p, json_t *pauses, json_t *rows)
 {
     json_array_extend(rows, p->losses);
+    if (p->factory_guest) {
+        plan_rows_add(rows, "users", p->factory_guest, "delete", PLAN_NO_COUNT, FACTORY_GUEST_REASON);
+    }
     add_outside_links(p, rows);
     plan_rows_of_effects(rows, p->import.judged);
     json_t *queues = p->unjudged ? NULL : json_object_get(p->document, "queues");

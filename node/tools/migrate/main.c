@@ -3,6 +3,7 @@
 // is a separate program so that probes, which run warrenctl every few seconds, do not load libcurl.
 #include "node/base/blocking_wait.h"
 #include "node/mgmt/parse.h"
+#include "node/tools/ctl/factory_guest.h"
 #include "node/tools/ctl/help.h"
 #include "node/tools/ctl/interrupt.h"
 #include "node/tools/ctl/print.h"
@@ -127,6 +128,9 @@ static json_t *run_once(struct migration *m)
     }
     if (!error && !refusal && !(m->incomplete > 0 && interrupt_is_pending())) {
         error = migration_import_links(m);
+    }
+    if (!error && !refusal && m->deletes_guest && !m->command->is_dry_run) {
+        error = factory_guest_delete(&m->target);
     }
     return error ? error : report_of(m, refusal);
 }

@@ -36,13 +36,14 @@ struct migration {
     char reference[256];
     json_t *links;  // A document with the shovels and upstreams that are yet to be imported, or NULL.
     bool imports_links_first;
-    size_t incomplete;  // Queues and streams that need another run.
-    size_t cut;         // Those that did not keep all that arrived.
-    bool leaves_guest;  // Warren has the user guest, and the source has not.
-    size_t appended;    // Those whose messages come behind others that Warren had.
-    bool is_cut_off;    // One of the brokers cannot be reached, so the other queues are not tried.
-    json_t *overview;   // Of the other broker.
-    json_t *document;   // Its definitions, as they were last read or are going to be.
+    size_t incomplete;   // Queues and streams that need another run.
+    size_t cut;          // Those that did not keep all that arrived.
+    bool leaves_guest;   // Warren has the user guest, and the source has not.
+    bool deletes_guest;  // The same, but the run ends by deleting it (factory_guest.h).
+    size_t appended;     // Those whose messages come behind others that Warren had.
+    bool is_cut_off;     // One of the brokers cannot be reached, so the other queues are not tried.
+    json_t *overview;    // Of the other broker.
+    json_t *document;    // Its definitions, as they were last read or are going to be.
     bool is_definitions_only, is_messages_only;
     bool is_outward;  // Messages go to RabbitMQ: with --to, or when a cutover from it is aborted.
     struct balance foreseen, result;  // See losses.h.

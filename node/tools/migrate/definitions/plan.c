@@ -4,6 +4,7 @@
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/fields.h"
 #include "node/tools/ctl/backup.h"
+#include "node/tools/ctl/factory_guest.h"
 #include "node/tools/migrate/cutover/remote_vhost.h"
 #include "node/tools/migrate/definitions/listed.h"
 #include "node/tools/migrate/definitions/sync.h"
@@ -286,19 +287,18 @@ static json_t *report_findings(struct migration *m, json_t *findings, json_t *sy
     return migration_refusal(lacks_decision, lacks_skip);
 }
 
-// Every new cluster has guest as an administrator, and an import deletes nothing.
+// A new cluster may have guest as an administrator, and an import deletes nothing. The migration of one vhost
+// only warns, and so does any if somebody has changed that user's password.
 static json_t *report_guest(struct migration *m, json_t *users)
 {
-    json_t *guest = json_pack("{s:s}", "name", "guest"), *answer = NULL;
-    if (!is_in(users, guest)) {
-        answer = migration_ask(m, "list_users", json_array(), json_object(), NULL);
-    }
-    json_t *rows = json_object_get(answer, "rows");
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        m->leaves_guest |=
-            json_equal(json_array_get(json_array_get(rows, i), 0), json_object_get(guest, "name"));
-    }
-    if (m->leaves_guest) {
+    json_t *guest = json_pack("{s:s}", "name", "guest");
+    json_t *answer = is_in(users, guest) ? NULL : backup_ask_definitions(&m->target);
+    json_t *present = json_object_get(json_object_get(answer, "object"), "users");
+    m->deletes_guest = !command_option(m->command, "vhost") && factory_guest_find(users, present);
+    m->leaves_guest |= !m->deletes_guest && is_in(present, guest);
+    if (m->deletes_guest) {
+        migration_report(m, "users", guest, "delete", -1, FACTORY_GUEST_REASON);
+    } else if (m->leaves_guest) {
         migration_report(m, "users", guest, "warning", -1, GUEST_WARNING);
     }
     json_t *error = answer && !answer_is_ok(answer) ? json_incref(answer) : NULL;
