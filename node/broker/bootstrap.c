@@ -5,9 +5,8 @@
 
 enum { BOOTSTRAP_TIMEOUT_MS = 10000 };
 
-static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c)
+static void put_user(struct broker *b, const struct broker_founding *f, struct meta_command *c)
 {
-    vhost_record_put(b, c, f->vhost, "Default virtual host");
     user_record_put(c, 0,
                     &(struct broker_user_info){.name = f->user,
                                                .password = broker_configured_password(b, f->password),
@@ -16,6 +15,14 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
     permission_record_put(c, &(struct broker_permission){.user = f->user,
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
+}
+
+static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c)
+{
+    vhost_record_put(b, c, f->vhost, "Default virtual host");
+    if (f->user) {
+        put_user(b, f, c);
+    }
     defaults_put(b, c, f->vhost, f->user, f->raises_level ? CLUSTER_LEVEL_OWN : CLUSTER_LEVEL_FLOOR);
 }
 

@@ -72,7 +72,7 @@ struct broker_founding {
     uint64_t replica_id;
     bool raises_level;  // To this program's own, so that the first client finds every feature.
     bool has_defaults;  // False: there is no default vhost or user, and the rest is ignored.
-    const char *vhost, *user, *password;
+    const char *vhost, *user, *password;  // The user may be NULL.
     const char *const *tags;
     uint32_t tags_count;
     const char *configure, *write, *read;

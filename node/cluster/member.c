@@ -8,6 +8,7 @@
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/cluster/cluster.h"
+#include "node/config/founding.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -192,6 +193,12 @@ static bool waits_for_host(struct cluster *n, enum rc rc)
 
 static void found(struct cluster *n)
 {
+    const char *refusal = founding_refusal(n->config);
+    if (refusal) {
+        log_critical("this node founds no cluster, because %s", refusal);
+        n->hooks.fail(n->hooks.ctx);
+        return;
+    }
     uint8_t cluster_id[CLUSTER_ID_BYTES];
     env_system_random(cluster_id, sizeof(cluster_id));
     n->meta_config = (struct config){.count = 1, .members = {{.replica_id = 1, .node_id = 1, .is_voter = true}}};
@@ -380,7 +387,7 @@ static void write_founding(struct cluster *n)
         .raises_level = !level_has_older_peer(n),
         .has_defaults = !n->config->load_definitions && !n->config->import.source,
         .vhost = n->config->default_vhost,
-        .user = n->config->default_user,
+        .user = founding_user(n->config),
         .password = n->config->default_pass,
         .tags = (const char *const *)n->config->default_user_tags.items,
         .tags_count = n->config->default_user_tags.count,

@@ -101,6 +101,9 @@ struct config_setting {
     bool is_optional;  // A value that is not valid gets a warning, and does not stop the start.
 };
 
+// What becomes of the user guest, unless other keys say so.
+enum config_guest { CONFIG_GUEST_LOOPBACK, CONFIG_GUEST_NONE, CONFIG_GUEST_ANYWHERE };
+
 enum config_compatibility { CONFIG_LIKE_4, CONFIG_LIKE_4_2, CONFIG_LIKE_3 };
 
 struct node_config {
@@ -165,6 +168,7 @@ struct node_config {
     char *password_hashing_module;  // "rabbit_password_hashing_sha256", "..._sha512" or "..._md5".
 
     // What a new cluster starts with
+    int default_guest;  // enum config_guest
     char *default_user;
     char *default_pass;
     char *default_vhost;
@@ -238,6 +242,7 @@ struct node_config {
     struct config_http prometheus;
     char *prometheus_path;
     char *prometheus_queue_filter;
+    bool is_prometheus_configured;  // A key under prometheus. is set, which opens the port to other hosts.
     bool is_prometheus_per_object;
     bool is_prometheus_authenticated;
     struct config_log log;

@@ -4,6 +4,7 @@
 #include "node/base/log.h"
 #include "node/config/loader.h"
 #include "node/config/rabbitmq_data.h"
+#include "node/config/tls_defaults.h"
 
 char *derived(struct node_config *c, const char *key, const char *value)
 {
@@ -139,7 +140,11 @@ static enum rc derive_access(struct loader *l)
 {
     struct node_config *c = l->config;
     if (!setting_find(c, "loopback_users") && !setting_find(c, "loopback_users.guest")) {
-        derived(c, "loopback_users.guest", "true");
+        const bool is_confined = c->default_guest != CONFIG_GUEST_ANYWHERE;
+        derived(c, "loopback_users.guest", is_confined ? "true" : "false");
+        if (!is_confined) {
+            config_list_remove(&c->loopback_users, "guest");
+        }
     }
     const struct config_setting *all = setting_find(c, "loopback_users");
     if (all && strcmp(all->value, "none") == 0) {
@@ -224,5 +229,12 @@ enum rc derive_all(struct loader *l)
         setting_put(c, "management.ssl.port", "15671", node_config_origin(c, "management.ssl.certfile"));
     }
     TRY(derive_http(l, &c->management, "management", 15672));
-    return derive_http(l, &c->prometheus, "prometheus", 15692);
+    TRY(derive_http(l, &c->prometheus, "prometheus", 15692));
+    for (uint32_t i = 0; i < c->settings_count; i++) {
+        const char *key = c->settings[i].key;
+        c->is_prometheus_configured |=
+            span_starts_with(span_str(key), "prometheus.") && node_config_is_set(c, key);
+    }
+    tls_defaults_derive(l);
+    return RC_OK;
 }

@@ -5,11 +5,11 @@
 //     u16 length of all these bytes | str8 secret | str8 cluster name | u8 number of nodes |
 //     for each node: str8 name, str8 address (empty if it is the usual one) | u32 CRC32C of all before
 //
-// A token that gives up a disk, or whose cluster has other defaults for queues than `warren init` sets,
-// begins with JOIN_TOKEN_LONG_PREFIX, and has this before its checksum:
+// A token that gives up a disk, or whose cluster has only TLS or other defaults for queues than `warren init`
+// sets, begins with JOIN_TOKEN_LONG_PREFIX, and has this before its checksum:
 //
-//     u64 the disk, or 0 | unless 0: str8 name of its node | str8 default queue type | u8 1 for the engine
-//     solo
+//     u64 the disk, or 0 | unless 0: str8 name of its node | str8 default queue type |
+//     u8 1 for the engine solo | u8 1 if clients have only TLS
 //
 // What a token says goes into a configuration file, so decoding checks it as strictly as a command line.
 #include "node/config/join_token.h"
@@ -228,7 +228,8 @@ void join_token_encode(const struct join_token *t, struct buf *out)
         buf_str8(&body, span_str(node->name));
         buf_str8(&body, span_str(join_token_node_has_usual_address(node) ? "" : node->address));
     }
-    const bool is_long = t->given_up_disk != 0 || t->queue_type[0] || t->is_default_engine_solo;
+    const bool is_long =
+        t->given_up_disk != 0 || t->queue_type[0] || t->is_default_engine_solo || t->needs_tls;
     if (is_long) {
         buf_u64(&body, t->given_up_disk);
         if (t->given_up_disk != 0) {
@@ -236,6 +237,7 @@ void join_token_encode(const struct join_token *t, struct buf *out)
         }
         buf_str8(&body, span_str(t->queue_type));
         buf_u8(&body, t->is_default_engine_solo);
+        buf_u8(&body, t->needs_tls);
     }
     buf_u16(&bytes, (uint16_t)(sizeof(uint16_t) + body.len + sizeof(uint32_t)));
     buf_span_bytes(&bytes, buf_span(&body));
@@ -280,6 +282,7 @@ static bool read_long_part(struct reader *r, struct join_token *t)
     }
     const struct span type = reader_str8(r);
     t->is_default_engine_solo = reader_u8(r) != 0;
+    t->needs_tls = reader_u8(r) != 0;
     return type.len == 0 ||
            (copy_text(t->queue_type, type) && strspn(t->queue_type, NAME_CHARACTERS) == type.len);
 }

@@ -6,7 +6,7 @@
 #include "node/base/limits.h"
 
 #define JOIN_TOKEN_PREFIX "warren1_"       // The digit is the version of the format.
-#define JOIN_TOKEN_LONG_PREFIX "warren2_"  // Of one with any of the last four fields of struct join_token.
+#define JOIN_TOKEN_LONG_PREFIX "warren2_"  // Of one with any of the last five fields of struct join_token.
 
 enum {
     JOIN_TOKEN_TEXT_BYTES = 256,    // Of each text, with its NUL.
@@ -28,6 +28,7 @@ struct join_token {
     char replaced_node[JOIN_TOKEN_TEXT_BYTES];  // With that, the one of `nodes` whose disk it was.
     char queue_type[JOIN_TOKEN_TEXT_BYTES];     // The cluster's default_queue_type, or empty for classic.
     bool is_default_engine_solo;                // The cluster does not set warren.default_engine to raft.
+    bool needs_tls;                             // Its clients have no plain port.
 };
 
 // Reads [NAME@]HOST[:PORT]. This and the next functions append the reason to `why` if they fail.

@@ -22,3 +22,17 @@ const char *sample_secret_key(const struct node_config *c)
     }
     return is_sample(c, c->cluster_secret_accepted) ? "warren.cluster_secret_accepted" : NULL;
 }
+
+// "SECRET" is in no present file, and is a likely cookie in a test that was written for RabbitMQ's image.
+static bool forbids_founding(const struct node_config *c, const char *secret)
+{
+    if (!is_sample(c, secret) || strcmp(secret, "SECRET") == 0) {
+        return false;
+    }
+    return strcmp(secret, "compose-trial") != 0 || strcmp(c->cluster_name, "compose") != 0;
+}
+
+bool sample_secret_forbids_founding(const struct node_config *c)
+{
+    return forbids_founding(c, c->cluster_secret) || forbids_founding(c, c->cluster_secret_accepted);
+}

@@ -5,3 +5,5 @@
 
 // The key that has such a secret, or NULL.
 const char *sample_secret_key(const struct node_config *c);
+// Whether it has one outside the trial that the secret belongs to.
+bool sample_secret_forbids_founding(const struct node_config *c);

@@ -59,6 +59,7 @@ struct config_listeners {
     bool is_tcp_off;  // `listeners.tcp = none`; the list is then empty.
     bool is_tls_off;
     bool is_tcp_default;  // No plain listener was configured, so the list holds the default one.
+    bool is_tls_default;  // Likewise for the list with TLS; see tls_defaults.h.
     bool is_proxied;
     struct config_tcp options;
     uint32_t connections_max;  // Of this node, or CONFIG_UNLIMITED.
@@ -69,6 +70,8 @@ struct config_http {
     char *ip;              // NULL: all addresses.
     uint32_t port;         // 0: no plain listener.
     bool is_port_default;  // Not configured: if it is in use, warn and go on without it.
+    // That default is tls_port; see tls_defaults.h. Without a certfile in `tls`, it has ssl_options.
+    bool is_tls_default;
     char *tls_ip;
     uint32_t tls_port;  // 0: no TLS listener.
     struct config_tls tls;

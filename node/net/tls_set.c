@@ -24,6 +24,11 @@ static bool has_tls_clients(const struct node_config *c)
     return count > 0;
 }
 
+static const struct config_tls *own_options(const struct config_http *ports)
+{
+    return ports->tls_port && (!ports->is_tls_default || ports->tls.certfile) ? &ports->tls : NULL;
+}
+
 static const struct config_tls *options_in_use(const struct node_config *c, enum tls_use use)
 {
     switch (use) {
@@ -32,14 +37,13 @@ static const struct config_tls *options_in_use(const struct node_config *c, enum
     case TLS_FOR_CLUSTER:
         return c->cluster_tls_mode != CLUSTER_TLS_OFF && !cluster_tls_uses_secret(c) ? &c->cluster_tls : NULL;
     case TLS_FOR_MANAGEMENT:
-        return c->management.tls_port ? &c->management.tls : NULL;
+        return own_options(&c->management);
     case TLS_FOR_PROMETHEUS:
-        return c->prometheus.tls_port ? &c->prometheus.tls : NULL;
+        return own_options(&c->prometheus);
     default:
         break;
     }
-    const struct config_http *ports = &c->protocols[use - TLS_FOR_WEBSOCKET].websocket.ports;
-    return ports->tls_port ? &ports->tls : NULL;
+    return own_options(&c->protocols[use - TLS_FOR_WEBSOCKET].websocket.ports);
 }
 
 static void explain(const struct tls_set *set, enum tls_use use, const struct tls_error *why, struct buf *out)

@@ -206,10 +206,11 @@ static plugin_set with_configured_listeners(const struct node_config *config)
     plugin_set set = 0;
     for (uint32_t i = 0; protocol_at(i); i++) {
         const struct config_listeners *l = protocol_listeners(config, i);
-        set |=
-            l && (l->tls.count > 0 || (l->tcp.count > 0 && !l->is_tcp_default)) ? plugin_of_protocol(i) : 0;
+        if (l && ((l->tls.count > 0 && !l->is_tls_default) || (l->tcp.count > 0 && !l->is_tcp_default))) {
+            set |= plugin_of_protocol(i);
+        }
         const struct config_websocket *w = &config->protocols[i].websocket;
-        if (w->addresses[1] || (w->addresses[0] && !w->ports.is_port_default)) {
+        if ((w->addresses[0] || w->addresses[1]) && !w->ports.is_port_default) {
             set |= plugin_named(span_str(protocol_at(i)->websocket->plugin));
         }
     }
@@ -217,16 +218,19 @@ static plugin_set with_configured_listeners(const struct node_config *config)
 }
 
 // Without plain AMQP, a default port opens only for a plugin that is named. These have no other port.
+// The metrics are an exception if they have TLS, since they stay on loopback until somebody opens them.
 static plugin_set without_a_port(const struct node_config *config)
 {
     if (!config->amqp.is_tcp_off) {
         return 0;
     }
     plugin_set set = config->management.is_port_default ? plugin_named(span_str("rabbitmq_management")) : 0;
-    set |= config->prometheus.is_port_default ? plugin_named(span_str("rabbitmq_prometheus")) : 0;
+    if (config->prometheus.is_port_default && !config->prometheus.is_tls_default) {
+        set |= plugin_named(span_str("rabbitmq_prometheus"));
+    }
     for (uint32_t i = 0; protocol_at(i); i++) {
         const struct config_listeners *l = protocol_listeners(config, i);
-        set |= l && l->is_tcp_default ? plugin_of_protocol(i) : 0;
+        set |= l && (l->is_tcp_default || l->is_tls_default) ? plugin_of_protocol(i) : 0;
     }
     return set & ~plugins_with_needs(with_configured_listeners(config));
 }

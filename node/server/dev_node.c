@@ -8,6 +8,7 @@
 #include "node/base/mem.h"
 #include "node/base/utf8.h"
 #include "node/base/version.h"
+#include "node/config/founding.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 #include "node/tools/ctl/dev_folder.h"
@@ -169,7 +170,7 @@ bool dev_node_is_on(void)
 static bool has_guest(const struct node_config *c)
 {
     return strcmp(c->default_user, "guest") == 0 && strcmp(c->default_pass, "guest") == 0 &&
-           strcmp(c->default_vhost, "/") == 0 && !c->load_definitions;
+           founding_user(c) && strcmp(c->default_vhost, "/") == 0 && !c->load_definitions;
 }
 
 static json_t *describe(const struct node_config *c, const json_t *listeners)

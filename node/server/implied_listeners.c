@@ -34,13 +34,18 @@ static enum reach reach_of(const char *address)
 
 static bool is_configured(const struct node_listener *l)
 {
-    return !l->is_plain_default || l->has_configured_host;
+    return !l->is_default || l->has_configured_host;
 }
 
 // The default port of AMQP belongs to no plugin. RabbitMQ opens it too, so it is left alone.
 static bool may_be_implied(const struct node_listener *l)
 {
     return !is_configured(l) && l->plugin != 0;
+}
+
+static bool has_twin(const struct listeners *all, const struct node_listener *l)
+{
+    return may_be_implied(l) && (all->is_on_loopback || l->is_private);
 }
 
 static bool is_named(const struct listeners *all, const struct node_listener *l)
@@ -60,15 +65,15 @@ void implied_listeners_prepare(struct listeners *all, const char *cluster_addres
             all->has_fixed_address |= reach != REACH_ALL_ADDRESSES;
         }
     }
-    const int host_len = (int)(strrchr(cluster_address, ':') - cluster_address);
-    for (uint32_t i = 0; all->is_on_loopback && i < count; i++) {
+    const char *loopback = all->is_on_loopback ? cluster_address : "127.0.0.1:";
+    const int host_len = (int)(strrchr(loopback, ':') - loopback);
+    for (uint32_t i = 0; i < count; i++) {
         struct node_listener twin = all->all[i];
-        if (!may_be_implied(&twin)) {
+        if (!has_twin(all, &twin)) {
             continue;
         }
         struct buf address = {0};  // It is kept for the life of the process.
-        buf_printf(&address, "%.*s%s%c", host_len, cluster_address, strrchr(twin.endpoint.address, ':'),
-                   '\0');
+        buf_printf(&address, "%.*s%s%c", host_len, loopback, strrchr(twin.endpoint.address, ':'), '\0');
         twin.endpoint.address = (const char *)address.ptr;
         twin.is_loopback_twin = true;
         all->all = mem_realloc(all->all, (all->count + 1) * sizeof(*all->all));
@@ -78,12 +83,12 @@ void implied_listeners_prepare(struct listeners *all, const char *cluster_addres
 
 bool implied_listener_is_chosen(const struct listeners *all, const struct node_listener *l)
 {
-    return !all->is_on_loopback || !may_be_implied(l) || l->is_loopback_twin != is_named(all, l);
+    return !has_twin(all, l) || l->is_loopback_twin != is_named(all, l);
 }
 
 const char *implied_listener_exposed_by(const struct listeners *all, const struct node_listener *l)
 {
-    if (all->is_on_loopback || !all->has_fixed_address || !may_be_implied(l) || is_named(all, l)) {
+    if (has_twin(all, l) || !all->has_fixed_address || !may_be_implied(l) || is_named(all, l)) {
         return NULL;
     }
     return plugin_at((uint32_t)__builtin_ctzll(l->plugin))->name;

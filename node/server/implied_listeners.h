@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Some plugins are on by default, so their ports open although no key and no list of plugins asks for them.
 // RabbitMQ would open none. Such a listener is called implied here. If every configured listener is on
-// loopback, an implied one is too, until its plugin is enabled by name.
+// loopback, an implied one is too, until its plugin is enabled by name. So is a private one in any case.
 #pragma once
 #include "node/server/listeners.h"
 

@@ -30,6 +30,12 @@ static const char *joined(const char *text, const char *suffix)
     return (const char *)whole.ptr;
 }
 
+// A default port with TLS may have no certificate of its own.
+static struct tls_context *context_for(const struct node *n, uint32_t use)
+{
+    return n->tls.contexts[use] ? n->tls.contexts[use] : n->tls.contexts[TLS_FOR_CLIENTS];
+}
+
 static void add(struct node *n, uint32_t protocol, bool is_tls)
 {
     struct listeners *l = &n->listeners;
@@ -39,6 +45,7 @@ static void add(struct node *n, uint32_t protocol, bool is_tls)
         return;
     }
     const struct config_list *addresses = is_tls ? &config->tls : &config->tcp;
+    const bool is_default = is_tls ? config->is_tls_default : config->is_tcp_default;
     l->connections[protocol].max = config->connections_max;
     for (uint32_t i = 0; i < addresses->count; i++) {
         l->all = mem_realloc(l->all, (l->count + 1) * sizeof(*l->all));
@@ -57,8 +64,8 @@ static void add(struct node *n, uint32_t protocol, bool is_tls)
             .protocol_name = is_tls ? joined(p->name, "/ssl") : p->name,
             .purpose = is_tls ? joined(p->purpose, " over TLS") : p->purpose,
             .plugin = plugin_of_protocol(protocol),
-            .is_plain_default = !is_tls && config->is_tcp_default,
-            .is_optional = p->is_default_port_optional && !is_tls && config->is_tcp_default,
+            .is_default = is_default,
+            .is_optional = p->is_default_port_optional && is_default,
         };
     }
 }
@@ -78,7 +85,7 @@ static void add_websocket(struct node *n, uint32_t protocol, bool is_tls)
                      .address = config->addresses[is_tls],
                      .options = n->config.amqp.options,
                      .is_proxied = config->is_proxied,
-                     .tls = is_tls ? n->tls.contexts[TLS_FOR_WEBSOCKET + protocol] : NULL,
+                     .tls = is_tls ? context_for(n, TLS_FOR_WEBSOCKET + protocol) : NULL,
                      .cert_login = &n->config.cert_login,
                      .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
                      .websocket = p->websocket,
@@ -90,8 +97,8 @@ static void add_websocket(struct node *n, uint32_t protocol, bool is_tls)
         .protocol_name = joined(is_tls ? "https/web-" : "http/web-", p->name),
         .purpose = joined(p->purpose, is_tls ? " over WebSocket with TLS" : " over WebSocket"),
         .plugin = plugin_named(span_str(p->websocket->plugin)),
-        .is_plain_default = !is_tls && config->ports.is_port_default,
-        .has_configured_host = config->ports.ip != NULL,
+        .is_default = config->ports.is_port_default,
+        .has_configured_host = (is_tls ? config->ports.tls_ip : config->ports.ip) != NULL,
     };
 }
 
@@ -120,7 +127,7 @@ static void add_http(struct node *n, const struct http_listeners *p, bool is_tls
         .endpoint = {.protocol = p->protocol,
                      .address = (const char *)address.ptr,
                      .options = {.backlog = HTTP_CONNECTIONS_MAX, .is_nodelay = true},
-                     .tls = is_tls ? n->tls.contexts[p->tls] : NULL,
+                     .tls = is_tls ? context_for(n, p->tls) : NULL,
                      .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
                      .sockets = &n->descriptors.clients,
                      .connections = &l->http_connections},
@@ -129,14 +136,17 @@ static void add_http(struct node *n, const struct http_listeners *p, bool is_tls
         .plugin = plugin_named(span_str(p->plugin)),
         .is_http = true,
         .has_configured_host = configured_ip != NULL,
-        .is_plain_default = !is_tls && p->config->is_port_default,
-        .is_optional = !is_tls && p->config->is_port_default,
+        .is_default = p->config->is_port_default,
+        .is_private = p->protocol == &http_metrics_protocol && !n->config.is_prometheus_configured,
+        .is_optional = p->config->is_port_default,
     };
 }
 
 static bool is_enabled(const struct listeners *all, const struct node_listener *l)
 {
-    if (l->is_plain_default && all->is_plain_amqp_off && !(l->plugin & atomic_load(&all->shared_named))) {
+    const bool needs_name =
+        l->is_default && all->is_plain_amqp_off && l->endpoint.protocol != &http_metrics_protocol;
+    if (needs_name && !(l->plugin & atomic_load(&all->shared_named))) {
         return false;
     }
     return l->plugin == 0 || (l->plugin & atomic_load(&all->shared_plugins));

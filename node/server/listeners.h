@@ -16,7 +16,8 @@ struct node_listener {
     const char *purpose;
     plugin_set plugin;          // It is open only while that runs. Empty: always.
     bool is_http;               // The HTTP thread has it, and not worker 0.
-    bool is_plain_default;      // It has no TLS, and nobody configured it.
+    bool is_default;            // No key gives its port.
+    bool is_private;            // It needs no login, and no key has asked for it.
     bool has_configured_host;   // A key gives its address, though perhaps not its port.
     bool is_loopback_twin;      // See implied_listeners.h.
     bool is_optional;           // Nobody configured it, so the node goes on if its port is taken.
@@ -29,7 +30,7 @@ enum start_step { START_HTTP_LISTENS = 1, START_NODE_IS_UP = 2, START_ALL = 3 };
 struct listeners {
     struct node_listener *all;
     uint32_t count;
-    bool is_plain_amqp_off;  // A plain default listener then opens only for a plugin in `shared_named`.
+    bool is_plain_amqp_off;  // A default listener then opens only for a plugin in `shared_named`.
     bool is_on_loopback;     // Every configured listener is, the cluster's included.
     bool has_fixed_address;  // One of those is not on all addresses.
     uint32_t next_worker;    // Worker 0's.

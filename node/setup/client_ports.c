@@ -3,6 +3,7 @@
 //
 // Only the protocols that the node would run get settings, because a listener's key turns its protocol on.
 #include "node/base/listen_socket.h"
+#include "node/config/tls_defaults.h"
 #include "node/net/websocket.h"
 #include "node/plugin/plugin_file.h"
 #include "node/protocol/registry.h"
@@ -21,7 +22,9 @@ struct service {
     const struct config_listeners *listeners;
     const struct config_websocket *websocket;
     const struct config_http *http;
-    bool is_default;  // Its plain port is not configured.
+    bool is_default;      // Its plain port is not configured.
+    bool is_tls_default;  // It has the default port with TLS, and needs no setting for that.
+    bool is_private;      // The node keeps it on loopback, which any key of its own would end.
     // As host:port. A service over HTTP has one of each at most.
     struct config_list plain, tls;
 };
@@ -33,7 +36,7 @@ struct services {
 
 // ---- What the node would run ----
 
-static plugin_set running_plugins(const struct node_config *c)
+static plugin_set running_plugins(const struct node_config *c, plugin_set *named)
 {
     struct plugin_file configured = {0}, changes = {0};
     struct buf why = {0};
@@ -41,7 +44,9 @@ static plugin_set running_plugins(const struct node_config *c)
     // The check of the host and the start report a file that cannot be read.
     (void)!plugin_file_read_configured(c, &configured, &why);
     (void)!(c->has_exact_plugins ? RC_OK : plugin_file_read(path, &changes, &why));
-    const plugin_set set = plugins_to_run(c, plugin_choice_merge(configured.choice, changes.choice));
+    const struct plugin_choice choice = plugin_choice_merge(configured.choice, changes.choice);
+    const plugin_set set = plugins_to_run(c, choice);
+    *named = plugins_with_needs(choice.enabled);
     free(path);
     buf_deinit(&why);
     plugin_file_deinit(&configured);
@@ -69,13 +74,15 @@ static struct service http_service(const char *prefix, const struct config_http 
     return (struct service){.prefix = prefix,
                             .http = http,
                             .is_default = http->is_port_default && !http->ip,
+                            .is_tls_default = http->is_tls_default,
                             .plain = list_of(http_address(http->ip, http->port)),
                             .tls = list_of(http_address(http->tls_ip, http->tls_port))};
 }
 
 static void find_services(const struct node_config *c, struct services *out)
 {
-    const plugin_set running = running_plugins(c);
+    plugin_set named;
+    const plugin_set running = running_plugins(c, &named);
     out->count = 0;
     for (uint32_t i = 0; protocol_at(i); i++) {
         const struct protocol_type *p = protocol_at(i);
@@ -84,6 +91,7 @@ static void find_services(const struct node_config *c, struct services *out)
             out->all[out->count++] = (struct service){.prefix = p->config.prefix,
                                                       .listeners = l,
                                                       .is_default = l->is_tcp_default,
+                                                      .is_tls_default = l->is_tls_default,
                                                       .plain = l->tcp,
                                                       .tls = l->tls};
         }
@@ -92,6 +100,7 @@ static void find_services(const struct node_config *c, struct services *out)
             out->all[out->count++] = (struct service){.prefix = p->config.websocket.prefix,
                                                       .websocket = w,
                                                       .is_default = w->ports.is_port_default && !w->ports.ip,
+                                                      .is_tls_default = w->ports.is_tls_default,
                                                       .plain = list_of(w->addresses[0]),
                                                       .tls = list_of(w->addresses[1])};
         }
@@ -99,8 +108,10 @@ static void find_services(const struct node_config *c, struct services *out)
     if (running & plugin_named(span_str("rabbitmq_management"))) {
         out->all[out->count++] = http_service("management.", &c->management);
     }
-    if (running & plugin_named(span_str("rabbitmq_prometheus"))) {
-        out->all[out->count++] = http_service("prometheus.", &c->prometheus);
+    const plugin_set metrics = plugin_named(span_str("rabbitmq_prometheus"));
+    if (running & metrics) {
+        out->all[out->count] = http_service("prometheus.", &c->prometheus);
+        out->all[out->count++].is_private = !c->is_prometheus_configured && !(named & metrics);
     }
 }
 
@@ -117,19 +128,6 @@ static struct endpoint_text split(const char *address)
     const char *host = setup_text("%.*s", (int)(colon - address), address);
     return (struct endpoint_text){strcmp(host, "[::]") == 0 ? NULL : host,
                                   (uint32_t)strtoul(colon + 1, NULL, 10)};
-}
-
-static uint32_t tls_port_for(uint32_t port)
-{
-    static const uint16_t usual[][2] = {{5672, 5671},   {5552, 5551},   {1883, 8883},
-                                        {61613, 61614}, {15672, 15671}, {15692, 15691},
-                                        {15674, 15673}, {15675, 15676}, {15678, 15677}};
-    for (size_t i = 0; i < sizeof(usual) / sizeof(usual[0]); i++) {
-        if (usual[i][0] == port) {
-            return usual[i][1];
-        }
-    }
-    return port;
 }
 
 // The number of nodes on this node's host that have a lower cluster port.
@@ -158,7 +156,7 @@ static struct endpoint_text plain_endpoint(const struct setup *s, const struct s
     struct endpoint_text e = split(v->plain.items[i]);
     if (v->is_default) {
         e.port += port_offset(s);
-        e.host = is_on_loopback(&s->config) ? "127.0.0.1" : e.host;
+        e.host = v->is_private || is_on_loopback(&s->config) ? "127.0.0.1" : e.host;
     }
     return e;
 }
@@ -197,7 +195,7 @@ static void put_tls(struct setup *s, const struct service *v)
         }
         if (v->tls.count == 0) {
             struct endpoint_text e = plain_endpoint(s, v, i);
-            e.port = tls_port_for(e.port);
+            e.port = tls_defaults_port(e.port);
             put_listener(s, v, "ssl", i, e);
         }
     }
@@ -220,7 +218,7 @@ static bool put_missing_certificates(struct setup *s, const struct services *ser
     put_certificate(s, "ssl_options.");
     for (uint32_t i = 0; i < services->count; i++) {
         const struct service *v = &services->all[i];
-        if (!v->listeners && v->tls.count > 0) {
+        if (!v->listeners && v->tls.count > 0 && !v->is_tls_default) {
             put_certificate(s, setup_text("%sssl.", v->prefix));
         }
     }
@@ -237,6 +235,9 @@ void client_ports_put(struct setup *s)
     }
     for (uint32_t i = 0; i < services.count; i++) {
         const struct service *v = &services.all[i];
+        if (v->is_private && port_offset(s) == 0) {
+            continue;  // It follows AMQP to TLS by itself.
+        }
         if (s->cert) {
             put_tls(s, v);
         } else if (v->is_default && v->plain.count > 0 && port_offset(s) > 0 && !setup_is_repeated(s)) {
@@ -276,9 +277,21 @@ void client_ports_probe(struct setup *s)
         for (uint32_t k = 0; is_needed && k < v->plain.count; k++) {
             probe(s, v->plain.items[k], advice);
         }
-        for (uint32_t k = 0; k < v->tls.count; k++) {
+        for (uint32_t k = 0; !v->is_tls_default && k < v->tls.count; k++) {
             probe(s, v->tls.items[k], advice);
         }
+    }
+}
+
+void client_ports_match_token(struct setup *s)
+{
+    if (s->is_init) {
+        s->token.needs_tls = tls_defaults_apply(&s->config);
+    } else if (s->token.needs_tls && !s->cert && !tls_defaults_apply(&s->config)) {
+        setup_refuse(
+            s, EX_USAGE,
+            "the clients of this cluster use only TLS, and this node would open plain ports. Give it a "
+            "certificate with --cert and --key");
     }
 }
 

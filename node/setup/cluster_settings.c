@@ -283,6 +283,7 @@ void cluster_settings_put(struct setup *s)
         cluster_file_put(s, "cluster_name", s->token.cluster_name);
         cluster_file_put(s, "warren.cluster_secret", s->token.secret);
         cluster_file_put(s, "warren.cluster.tls.auth", "secret");
+        cluster_file_put(s, "warren.default_guest", "none");
     }
     put_nodes(s);
     if (strcmp(s->token.replaced_node, s->node->name) == 0 && c->given_up_disk != UINT64_MAX) {

@@ -2,6 +2,7 @@
 // What a command prints when it has succeeded. Only the token goes to standard output, so that a script can
 // take it.
 #include "node/base/escape.h"
+#include "node/config/founding.h"
 #include "node/setup/steps.h"
 #include <ctype.h>
 #include <stdio.h>
@@ -42,9 +43,10 @@ static void print_node(const struct setup *s, const char *waiting)
     } else if (s->is_running) {
         fprintf(stderr, "The node is running.\n");
     } else {
-        fprintf(stderr, "Start the node with:\n\n    %s%s%s\n\n",
-                s->has_service_user ? "runuser -u " SERVICE_USER " -- " : "", shell_word(s->program),
-                config_option(s));
+        const char *runuser = setup_text("runuser -u " SERVICE_USER "%s -- ",
+                                         s->has_other_primary_group ? " -g " SERVICE_USER : "");
+        fprintf(stderr, "Start the node with:\n\n    %s%s%s\n\n", s->has_service_user ? runuser : "",
+                shell_word(s->program), config_option(s));
     }
     if (s->token.nodes_count > 1 && !s->is_running) {
         fprintf(stderr, "%s waits until all of its nodes have started: %s.\n",
@@ -76,7 +78,7 @@ static void print_token(const struct setup *s)
                 "\nTo add a host, run `warrenctl join_token HOST`. This token is only for this node.\n");
     } else {
         fprintf(stderr, "\nOn each other host, run `warren join%s` and paste this token.\n",
-                s->cert ? " --cert FILE --key FILE" : "");
+                s->token.needs_tls ? " --cert FILE --key FILE" : "");
     }
     fprintf(stderr, "Keep it secret, because whoever has it controls the cluster.\n\n");
     printf("%s\n", setup_string(&token));
@@ -92,11 +94,12 @@ static void print_first_user(const struct setup *s)
     const char *ctl =
         setup_text("%s%s", shell_word(setup_text("%.*swarrenctl", folder_len, s->program)), config_option(s));
     fprintf(stderr,
-            "\nThen add a user, and type a password for it:\n\n"
+            "\n%s a user, and type a password for it:\n\n"
             "    %s await_startup\n"
             "    %s add_user admin\n"
             "    %s set_user_tags admin administrator\n"
             "    %s set_permissions admin '.*' '.*' '.*'\n",
+            founding_user(&s->config) ? "Then add" : "A new cluster has no guest and no other login. So add",
             ctl, ctl, ctl, ctl);
     if (url) {
         fprintf(stderr, "\nWith that user, open the console at %s\n", url);

@@ -26,11 +26,21 @@ enum {
 void service_find_user(struct setup *s)
 {
     const struct passwd *user = geteuid() == 0 && !s->config_path ? getpwnam(SERVICE_USER) : NULL;
-    if (user) {
-        s->has_service_user = true;
-        s->service_uid = user->pw_uid;
-        s->service_gid = user->pw_gid;
+    if (!user) {
+        return;
     }
+    // An account that was there before the package may share its primary group with other people.
+    const struct group *group = getgrnam(SERVICE_USER);
+    if (!group) {
+        setup_refuse(s, EX_NOPERM,
+                     "there is a user " SERVICE_USER
+                     ", but no such group, through which the service reads its "
+                     "secret. Create it with: groupadd --system " SERVICE_USER);
+    }
+    s->has_service_user = true;
+    s->service_uid = user->pw_uid;
+    s->service_gid = group->gr_gid;
+    s->has_other_primary_group = user->pw_gid != group->gr_gid;
 }
 
 static bool become_service_user(const struct setup *s)

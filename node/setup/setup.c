@@ -109,6 +109,7 @@ void setup_run_if_asked(int argc, char **argv)
     cluster_settings_choose(s);
     write_settings(s);
     cluster_settings_verify(s);
+    client_ports_match_token(s);
     service_check_host(s);
     if (!s->is_running) {
         client_ports_probe(s);

@@ -40,7 +40,8 @@ struct setup {
     // Set if root sets up the package's configuration, and the service's user exists.
     bool has_service_user;
     uid_t service_uid;
-    gid_t service_gid;
+    gid_t service_gid;  // Of the group warren, as in the unit.
+    bool has_other_primary_group;
 };
 
 // setup.c
@@ -87,6 +88,8 @@ const char *cluster_settings_names(const struct setup *s);  // Of all nodes, wit
 // Turns TLS on if there is a certificate, and moves ports away from those of other nodes on this machine.
 // It may do only a part, so call it again after each write until it adds nothing.
 void client_ports_put(struct setup *s);
+// Init notes in the token whether clients have only TLS, and join then refuses a node with plain ports.
+void client_ports_match_token(struct setup *s);
 void client_ports_probe(struct setup *s);  // Refuses if a port without which the node cannot start is taken.
 bool client_ports_are_encrypted(const struct setup *s);
 const char *client_ports_console_url(const struct setup *s);  // NULL if the node has no console.

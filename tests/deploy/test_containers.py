@@ -79,7 +79,7 @@ def test_the_image_follows_the_conventions_of_rabbitmqs(image, tmp_path, command
         container.execute("bash", "-c", "/opt/rabbitmq/sbin/rabbitmq-diagnostics -q ping")
         settings = container.execute("rabbitmqctl", "-s", "environment", "key", "value").stdout
         assert "warren.data_dir\t/var/lib/rabbitmq/mnesia/warren@mq\n" in settings
-        assert "loopback_users.guest\tfalse\n" in settings
+        assert "loopback_users.guest\ttrue\n" in settings
         assert "rabbitmq_management\n" in container.execute("rabbitmq-plugins", "list", "-E", "-m").stdout
         container.await_line("Starting broker... completed with ")
         assert container.stop() == 0 and container.output("stderr") == ""
@@ -224,7 +224,7 @@ def test_the_kubernetes_manifests_fit_each_other_and_the_programs():
     container = stateful["template"]["spec"]["containers"][0]
     env = {"POD_NAME": "warren-1", "POD_NAMESPACE": "default"}
     for variable in container["env"]:
-        value = re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], variable.get("value", "from-a-secret"))
+        value = re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], variable.get("value", "from-a-secret" * 3))
         env.setdefault(variable["name"], value)
     values = run(WARREN, "--check-config", "deploy/kubernetes/warren.conf", env=env)
     assert f"nodename = warren@warren-1.{stateful['serviceName']}.default " in values

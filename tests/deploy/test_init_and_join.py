@@ -1,150 +1,31 @@
-"""`warren init`, `warren join` and `warrenctl join_token` (docs/reference/init-and-join.md).
-
-A host has its own name, network, /etc, /var/lib and /run. Its systemctl is a script that starts the node as
-the user warren, so nothing touches a service of this machine. test_service.py has the real systemd.
-"""
-import contextlib
-import json
+"""`warren init`, `warren join` and `warrenctl join_token` (docs/reference/init-and-join.md)."""
 import os
 import pty
 import re
 import shutil
-import signal
 import socket
-import ssl
-import subprocess
-import threading
 import time
 import urllib.request
-from pathlib import Path
 
 import pika
 import pytest
 
 import netns
-from commands import run
-from crashes import failed_assertions
 from lone_node import round_trip
 from namespaces import unshare
+from package_hosts import AS_WARREN, FILE, INIT, TLS, UID, Host, hosts_folder
 from waiting import wait_until
-from warren import CONNECTION_LIMITS, NODE_ENV, build, report_time, top
+from warren import report_time
+from wire_capture import capture
 
 pytestmark = [pytest.mark.unsampled,
               pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to run a node as another user")]
-UID = 64123
-FILE = "etc/warren/conf.d/cluster.conf"
-INIT = "warren init host1 host2 host3"
-TLS = "--cert /etc/warren/tls/node.pem --key /etc/warren/tls/node.key"
-AS_WARREN = "setpriv --reuid=warren --regid=warren --clear-groups"
-SYSTEMCTL = f"""#!/bin/sh
-echo "$*" >>/run/systemctl.log
-case $1 in
-is-failed) [ -e /run/broken ] && echo failed ;;
-enable) [ -e /run/broken ] || [ -e /run/pid ] ||
-  {{ setsid {AS_WARREN} warren >>/run/journal 2>&1 </dev/null & echo $! >/run/pid; }} ;;
-esac
-"""
-
-
-class Host:
-    """As the package leaves it. With a number, it is that host of netns.hosts, and otherwise it is alone."""
-
-    def __init__(self, directory, name="host1", number=None, has_systemd=True):
-        self.root, self.number = directory, number
-        for folder in ("etc/warren/conf.d", "var-lib/warren", "run/bin", "run/programs"):
-            (directory / folder).mkdir(parents=True)
-        if has_systemd:
-            (directory / "run/systemd/system").mkdir(parents=True)
-        os.chown(directory / "var-lib/warren", UID, UID)
-        self.write("etc/passwd",
-                   f"root:x:0:0::/root:/bin/sh\nwarren:x:{UID}:{UID}::/var/lib/warren:/bin/sh\n")
-        self.write("etc/group", f"root:x:0:\nwarren:x:{UID}:\n")
-        self.write("etc/hosts",
-                   "127.0.0.1 localhost\n" + "".join(f"10.77.0.{i} host{i}\n" for i in range(1, 5)))
-        self.write("etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n")
-        self.write("etc/warren/warren.conf",
-                   Path(top, "deploy/warren.conf").read_text() + "warren.workers = 1\n")
-        self.write("run/bin/systemctl", SYSTEMCTL).chmod(0o755)
-        enter = ('mount --bind "$1/etc" /etc && mount --bind "$1/var-lib" /var/lib && '
-                 'mount --bind "$2" "$1/run/programs" && mount --rbind "$1/run" /run && '
-                 f'hostname {name} && cd /var/lib && exec sh -c "$3"')
-        network = ["nsenter", f"--net=/run/netns/{netns.PREFIX}n{number}"] if number else unshare("--net")
-        self.prefix = [*network, *unshare("--uts", "--mount"), "sh", "-c", enter, "sh", directory, build]
-        self.env = {**{k: v for k, v in os.environ.items() if not k.startswith(("WARREN_", "RABBITMQ_"))},
-                    **NODE_ENV, "HOME": "/run",
-                    "PATH": "/run/bin:/run/programs:/usr/sbin:/usr/bin:/sbin:/bin"}
-
-    def write(self, path, text):
-        (self.root / path).write_text(text)
-        return self.root / path
-
-    def read(self, path):
-        return (self.root / path).read_text() if (self.root / path).exists() else ""
-
-    def shell(self, script, code=0, typed="", **more):
-        more = more or {"input": typed}
-        done = subprocess.run([*self.prefix, script], env=self.env, capture_output=True, text=True, **more)
-        assert done.returncode == code, done.stdout + done.stderr + self.read("run/journal")
-        return done
-
-    def json(self, command):
-        return json.loads(self.shell(f"warrenctl {command} --formatter json").stdout)
-
-    def ask(self, request):
-        """Sends a request as a front end does (docs/internals/management-protocol.md)."""
-        folder = os.open(next(self.root.glob("var-lib/warren/*@*")), os.O_PATH)  # Its path may be too long.
-        with socket.socket(socket.AF_UNIX) as control:
-            control.connect(f"/proc/self/fd/{folder}/control.sock")
-            os.close(folder)
-            control.sendall(json.dumps(request).encode() + b"\n")
-            return json.loads(control.makefile().readline())
-
-    def await_node(self, options=""):
-        """For a node that was started by hand, and may not have its command socket yet."""
-        script = f"warrenctl -q {options} await_startup -t 1; echo $?"
-        wait_until(lambda: self.shell(script).stdout == "0\n", "the node",
-                   details=lambda: self.read("run/journal"))
-
-    def files(self):
-        return {path: (path.stat().st_mode, path.stat().st_uid, path.is_file() and path.read_bytes())
-                for folder in ("etc", "var-lib") for path in (self.root / folder).rglob("*")}
-
-    def refusal(self, script, code, typed=""):
-        before, calls = self.files(), self.read("run/systemctl.log").count("enable")
-        done = self.shell(script, code, typed)
-        assert self.files() == before and self.read("run/systemctl.log").count("enable") == calls
-        assert done.stdout == "" and done.stderr.endswith("Nothing was changed.\n")
-        return done.stderr
-
-    def secret(self):
-        return re.search(r"^warren.cluster_secret = (\w{32,})$", self.read(FILE), re.M)[1]
-
-    def kill(self):
-        os.kill(int(self.read("run/pid")), signal.SIGKILL)
-        (self.root / "run/pid").unlink()
-
-    def add_certificate(self):
-        tls = self.root / "etc/warren/tls"
-        run(f"{build}/warren", "--trial-certificates", tls, "node,10.77.0.1")
-        tls.chmod(0o755)
-        os.chown(tls / "node.key", UID, UID)
-        return ssl.create_default_context(cafile=tls / "ca.pem")
-
-    def connect(self, user="guest", password="guest", port=5672, **more):
-        return pika.BlockingConnection(pika.ConnectionParameters(
-            f"10.77.0.{self.number}", port, credentials=pika.PlainCredentials(user, password),
-            **CONNECTION_LIMITS, **more))
 
 
 @pytest.fixture
 def directory(box):
-    """The user warren must be able to read what the test writes."""
-    path, former = Path(box.directory, "hosts"), os.umask(0o022)
-    yield path
-    os.umask(former)
-    crashes = failed_assertions(*path.glob("*/run/journal"))
-    shutil.rmtree(path)
-    assert not crashes
+    with hosts_folder(box) as path:
+        yield path
 
 
 @pytest.fixture
@@ -154,37 +35,6 @@ def host(directory):
 
 def token_from(directory, command=INIT):
     return Host(directory / "first", has_systemd=False).shell(command).stdout.strip()
-
-
-@contextlib.contextmanager
-def capture():
-    """Gives the TCP payloads that pass the switch, by whether they are of the cluster port."""
-    with netns.inside(f"{netns.PREFIX}sw"):
-        tap = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))  # ETH_P_ALL
-    tap.settimeout(0.1)
-    seen, is_over = {True: bytearray(), False: bytearray()}, threading.Event()
-
-    def record():
-        while True:
-            try:
-                frame = tap.recv(1 << 17)
-            except TimeoutError:
-                if is_over.is_set():
-                    return
-                continue
-            if is_over.is_set() and b"the end of the capture" in seen[False]:
-                return
-            if frame[12:14] == b"\x08\x00" and frame[23] == socket.IPPROTO_TCP:
-                seen[(25672).to_bytes(2, "big") in (frame[34:36], frame[36:38])] += frame[54:]
-
-    thread = threading.Thread(target=record)
-    thread.start()
-    try:
-        yield seen
-    finally:
-        is_over.set()
-        thread.join()
-        tap.close()
 
 
 def members_of(host, queue):
@@ -213,7 +63,6 @@ def test_three_commands_give_an_encrypted_cluster_that_grows_and_heals_by_tokens
                 channel.confirm_delivery()
                 channel.basic_publish("", "queue-to-hide", words[0])
                 report_time("from init to a confirmed message", time.monotonic() - began, 10)
-                channel.basic_publish("", "", b"the end of the capture")
         cluster_name, = {host.json("cluster_status")["cluster_name"] for host in (one, two, three)}
         assert all(word in seen[False] for word in words) and len(seen[True]) > 10000
         hidden = [*words, b"warren@", b"host1", cluster_name.encode(), one.secret().encode()]
@@ -261,20 +110,20 @@ def test_a_certificate_turns_on_tls_for_every_listener(directory):
         context = host.add_certificate()
         host.write("etc/warren/enabled_plugins", "[rabbitmq_mqtt,rabbitmq_web_stomp].\n")
         host.write("etc/warren/conf.d/own.conf",
-                   "loopback_users = none\nstomp.listeners.tcp.1 = 10.77.0.1:7000\n")
+                   "default_user = app\ndefault_pass = pw\nstomp.listeners.tcp.1 = 10.77.0.1:7000\n")
         said = host.shell(f"warren init host1 {TLS} && warrenctl await_startup").stderr
         assert "not encrypted" not in said and "https://host1:15671/" in said
         ports = {row["port"] for row in host.json("listeners")["listeners"]}
         assert ports == {25672, 5671, 5551, 8883, 7000, 15671, 15673, 15691}
-        for port in ports - {25672}:
+        for port in ports - {25672, 15691}:  # The metrics are on loopback.
             context.wrap_socket(socket.create_connection(("10.77.0.1", port)), server_hostname="node").close()
-        with host.connect(port=5671, ssl_options=pika.SSLOptions(context, "node")) as connection:
+        with host.connect("app", "pw", 5671, ssl_options=pika.SSLOptions(context, "node")) as connection:
             round_trip(connection)
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}),
                                              urllib.request.HTTPSHandler(context=context))
         assert direct.open("https://10.77.0.1:15671/").status == 200
 
-        as_user = host.ask({"verb": "join_token", "args": ["host2"], "caller": {"user": "guest"}})
+        as_user = host.ask({"verb": "join_token", "args": ["host2"], "caller": {"user": "app"}})
         assert "only warrenctl" in as_user["error"] and "object" not in as_user
         further = host.shell("warrenctl join_token host2")
         assert "--cert" in further.stderr and "on this host too" in further.stderr
@@ -298,6 +147,7 @@ def test_three_nodes_fit_on_one_machine_and_start_by_the_printed_commands(direct
         host.shell("warrenctl --config 'c #.conf' await_online_nodes 3")
         listeners = host.json("--config 'c #.conf' listeners")["listeners"]
         assert {5674, 15674} <= {row["port"] for row in listeners}
+        assert [row["interface"] for row in listeners if row["port"] == 15694] == ["127.0.0.1"]
         assert host.read("run/systemctl.log") == "" and host.read(FILE) == ""
 
 
@@ -309,7 +159,9 @@ def test_a_repeated_command_keeps_the_token_and_the_edits_and_can_add_tls(host):
     host.write(FILE, edited)
     assert host.shell(INIT).stdout == first.stdout and host.read(FILE) == edited
     host.add_certificate()
-    assert host.shell(f"{INIT} {TLS}").stdout == first.stdout and host.read(FILE).startswith(edited + "\n")
+    secret = host.secret()
+    assert host.shell(f"{INIT} {TLS}").stdout == host.shell(INIT).stdout != first.stdout
+    assert host.read(FILE).startswith(edited + "\n") and host.secret() == secret
     settings = host.shell("warren --check-config").stdout
     for line in ("cluster_name = 'Büro #1'", "listeners.tcp = none", "management.ssl.port = 8080",
                  "management.tcp.port = 0", "default_queue_type = quorum"):
@@ -438,4 +290,60 @@ def test_a_service_that_does_not_start_is_reported(directory):
     said = host.shell(f"umask 077; {INIT}", 69).stderr
     assert "journalctl -u warren" in said and "systemctl list-jobs" in said
     assert (host.root / "var-lib/warren").stat().st_uid == UID
+    host.shell(f"{AS_WARREN} warren --check-config")
+
+
+def test_the_printed_commands_give_the_first_login_and_there_is_no_other(directory):
+    with netns.hosts(1):
+        host = Host(directory / "host", number=1)
+        host.write("etc/warren/warren.conf", "warren.workers = 1\n")  # As one of the operator's own.
+        said = host.shell("warren init host1").stderr
+        host.shell("warrenctl await_startup")
+        assert host.json("list_users") == [] and "no guest" in said
+        for command in re.findall(r"^    (warrenctl .*)", said, re.M):
+            host.shell(command, typed="a password\n")
+        with host.connect("admin", "a password") as connection:
+            round_trip(connection)
+
+        assert "default_password" not in host.shell("warrenctl doctor --formatter json").stdout
+        host.shell("warrenctl add_user guest guest")  # As a cluster of an earlier release has it.
+        assert "every account on a node's host can log in" in host.shell("warrenctl doctor").stdout
+
+
+def test_a_cluster_with_only_tls_gets_no_plain_port_from_a_further_host_or_a_plugin(directory):
+    def ports(host):
+        return {(row["port"], row["interface"]) for row in host.json("listeners")["listeners"]}
+
+    with netns.hosts(2):
+        one, two = (Host(directory / f"host{i}", f"host{i}", i) for i in (1, 2))
+        context = one.add_certificate()
+        earlier = one.shell("warren init host1 host2").stdout
+        token = one.shell(f"warren init host1 host2 {TLS}").stdout
+        assert "--cert" in two.refusal("warren join", 64, typed=token)
+        assert "damaged" in two.refusal("warren join", 65, typed=token.replace("warren2_", "warren1_"))
+        one.kill()
+        one.shell("systemctl enable")
+        two.shell("warren join && warrenctl await_online_nodes 2", typed=earlier)
+        one.await_node()
+        assert "warren@host2 listens for AMQP" in one.shell("warrenctl doctor; true").stdout
+        further = one.shell("warrenctl join_token host3").stdout
+        assert "--cert" in Host(directory / "host3", "host3").refusal("warren join", 64, typed=further)
+
+        before = ports(one)
+        assert (15691, "127.0.0.1") in before
+        one.shell("warrenctl enable rabbitmq_web_mqtt rabbitmq_web_stomp rabbitmq_web_amqp "
+                  "rabbitmq_prometheus")
+        opened = {port for port, _ in ports(one) - before}
+        assert opened == {8883, 61614, 15673, 15676, 15677, 15691}
+        for port in opened:
+            context.wrap_socket(socket.create_connection(("10.77.0.1", port)), server_hostname="node").close()
+
+
+def test_the_primary_group_of_an_account_that_was_there_does_not_read_the_secret(host):
+    host.write("etc/passwd", f"root:x:0:0::/root:/bin/sh\nwarren:x:{UID}:100::/var/lib/warren:/bin/sh\n")
+    host.write("etc/group", "root:x:0:\nusers:x:100:\n")
+    assert "groupadd" in host.refusal(INIT, 77)
+    host.write("etc/group", f"root:x:0:\nusers:x:100:\nwarren:x:{UID}:\n")
+    assert "runuser -u warren -g warren -- warren\n" in host.shell(INIT).stderr
+    host.shell(f"setpriv --reuid=1000 --regid=users --clear-groups cat /{FILE}", 1)
     host.shell(f"{AS_WARREN} warren --check-config")

@@ -211,6 +211,7 @@ def test_init_starts_the_service_and_two_more_nodes_complete_its_cluster(guest):
         start_beside(guest, name)
     await_state(guest, "active")
     guest.shell("warrenctl await_online_nodes 3")
+    guest.shell("warrenctl add_user guest guest; warrenctl set_permissions guest '.*' '.*' '.*'")
     publish(guest, "formed", b"in a cluster", arguments={})
     assert "raft" in guest.shell("warrenctl list_queues engine")
     secret = guest.shell(f"grep ^warren.cluster_secret {CLUSTER_CONF}").split()[2]

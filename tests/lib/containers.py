@@ -36,10 +36,10 @@ def stage(name):
     return env, next(iter(re.findall(r"^USER (\S+)", found[2], re.M)), user)
 
 
-def prepare(root, from_host, *options):
+def prepare(root, from_host, *options, tree=top):
+    script = Path(tree, PREPARE_BASE.relative_to(top)).read_text()
     mounts = with_mounts({path: f"{root}{path}" for path in from_host})
-    run(*mounts, "chroot", root, "sh", "-c", PREPARE_BASE.read_text(), "prepare", *options,
-        env={"PATH": PATH})
+    run(*mounts, "chroot", root, "sh", "-c", script, "prepare", *options, env={"PATH": PATH})
 
 
 @one_at_a_time("image-base")
@@ -55,7 +55,7 @@ def debian_base():
     return root
 
 
-def host_base(root):
+def host_base(root, tree):
     """An empty system, on which a container mounts this host's /usr. It takes no time to make."""
     for name in ("usr", "etc", "var/lib", "var/log", "proc", "dev", "tmp"):
         (root / name).mkdir(parents=True)
@@ -66,21 +66,21 @@ def host_base(root):
     (root / "etc/group").write_text("root:x:0:\n")
     (root / "etc/nsswitch.conf").write_text("passwd: files\ngroup: files\nhosts: files\n")
     (root / "dev/null").touch()
-    prepare(root, ["/usr", "/dev/null"], "--no-packages")
+    prepare(root, ["/usr", "/dev/null"], "--no-packages", tree=tree)
     return root
 
 
 class Image:
     """With `is_on_debian`, it has only the programs and libraries that the real image has."""
 
-    def __init__(self, directory, is_on_debian=False):
+    def __init__(self, directory, is_on_debian=False, tree=top, programs=build):
         if os.geteuid() != 0:
             pytest.skip("containers with users of their own need root")
         if "WARREN_SANITIZED" in os.environ:
             pytest.skip("the image is made of ordinary builds")
         self.files, self.is_on_debian = Path(directory, "files"), is_on_debian
-        run("deploy/image/assemble", build, self.files)
-        self.base = debian_base() if is_on_debian else host_base(Path(directory, "base"))
+        run("deploy/image/assemble", programs, self.files, cwd=tree)
+        self.base = debian_base() if is_on_debian else host_base(Path(directory, "base"), tree)
 
 
 class Mount(NamedTuple):

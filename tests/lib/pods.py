@@ -133,13 +133,16 @@ class Pods:
         os.write(descriptor, "".join(["127.0.0.1 localhost\n", *lines]).ljust(4000, "\n").encode())
         os.close(descriptor)
 
-    def create(self, *ordinals):
-        """Starts pods in parallel, and waits until they are ready."""
+    def start(self, *ordinals):
         with self.lock:
             self.pods |= {ordinal: self.new_pod(f"{self.prefix}-{ordinal}") for ordinal in ordinals}
         self.publish_names()
         for ordinal in ordinals:
             self[ordinal].container = self.launch(self[ordinal]).start()
+
+    def create(self, *ordinals):
+        """Starts pods in parallel, and waits until they are ready."""
+        self.start(*ordinals)
         for ordinal in ordinals:
             self.await_ready(self[ordinal])
 
@@ -159,6 +162,9 @@ class Pods:
     def finish_deletion(self, ordinal, hook):
         output = hook.communicate(timeout=180)
         assert hook.returncode == 0, output
+        self.stop(ordinal)
+
+    def stop(self, ordinal):
         assert self[ordinal].container.stop() == 0
         with self.lock:
             self.free.append(self.pods.pop(ordinal).host_number)

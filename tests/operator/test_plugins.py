@@ -237,8 +237,18 @@ def test_a_node_on_loopback_opens_no_port_to_the_network_unasked(box):
         assert not open_port_findings(node)
 
 
+def test_the_metrics_stay_on_loopback_until_their_plugin_is_named(box):
+    with node_with_default_ports(box, "listeners.tcp.default = 5672\n") as node:
+        assert default_ports(node.start()) == {5552: True, 5672: True, 15672: True, 15692: False}
+        node.ctl("enable", "rabbitmq_prometheus")
+        assert default_ports(node)[15692]
+        node.stop()
+        assert default_ports(node.start())[15692]
+
+
 def test_beside_other_fixed_addresses_such_a_port_gets_a_warning_and_a_finding(box):
-    with node_with_default_ports(box, "listeners.tcp.default = 5672\nmanagement.tcp.ip = ::\n") as node:
+    conf = "listeners.tcp.default = 5672\nmanagement.tcp.ip = ::\nprometheus.path = /metrics\n"
+    with node_with_default_ports(box, conf) as node:
         assert default_ports(node.start()) == {5552: True, 5672: True, 15672: True, 15692: True}
         assert "warrenctl disable rabbitmq_prometheus" in node.log() and len(open_port_findings(node)) == 2
         node.ctl("enable", "rabbitmq_stream")

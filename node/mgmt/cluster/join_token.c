@@ -10,6 +10,7 @@
 #include "node/broker/placement/only_copy.h"
 #include "node/broker/policies/parameters.h"
 #include "node/config/cluster_tls.h"
+#include "node/config/tls_defaults.h"
 #include "node/mgmt/queues/replica_plan.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -148,6 +149,7 @@ static void verb_join_token(struct mgmt_request *r)
     struct invitation *v = mem_alloc(sizeof(*v));
     *v = (struct invitation){
         .request = r, .has_name = strchr(host, '@') != NULL, .has_port = strchr(host, ':') != NULL};
+    v->token.needs_tls = tls_defaults_apply(settings);
     const struct span name = node_config_is_set(settings, "cluster_name")
                                  ? span_str(settings->cluster_name)
                                  : broker_cluster_name(r->mgmt->broker);

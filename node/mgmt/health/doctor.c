@@ -171,8 +171,12 @@ static void try_guest(struct doctor *d)
     const struct mgmt *c = d->request->mgmt;
     const struct span name = span_str("guest");
     const struct broker_user_info *guest = broker_user_info(c->broker, name);
-    if (!guest || !request_has_access(d->request, MGMT_ADMINISTRATOR) ||
-        config_list_has(&c->config.settings->loopback_users, name)) {
+    const struct node_config *settings = c->config.settings;
+    // A node that no other host can join is taken for a trial.
+    const bool is_trial = span_starts_with(span_str(settings->cluster_address), "127.") &&
+                          settings->default_guest != CONFIG_GUEST_NONE &&
+                          config_list_has(&settings->loopback_users, name);
+    if (!guest || is_trial || !request_has_access(d->request, MGMT_ADMINISTRATOR)) {
         return;
     }
     const struct password_request request = {.salted = guest->password,

@@ -26,7 +26,7 @@ struct doctor {
     uint32_t silenced;  // How many findings, or queues of a finding, were left out.
     json_t *findings[SEVERITIES];
     uint32_t waiting;     // Questions to other nodes that are under way.
-    bool has_open_guest;  // guest/guest can log in from any address. It is set only for an administrator.
+    bool has_open_guest;  // guest/guest can log in, and this is no trial. Only for an administrator.
 };
 
 static inline const char *doctor_member(const struct doctor *d, size_t i)  // NULL behind the last.

@@ -301,6 +301,51 @@ static void check_open_ports(struct doctor *d, const char *node, json_t *listene
     }
 }
 
+static bool is_plain_client_port(json_t *listener)
+{
+    const char *protocol = text_at(listener, "protocol"), *interface = text_at(listener, "interface");
+    const bool is_local = span_starts_with(span_str(interface), "127.") || strcmp(interface, "[::1]") == 0 ||
+                          span_starts_with(span_str(interface), "unix:");
+    return !is_local && !strstr(text_at(listener, "purpose"), "TLS") && strcmp(protocol, "clustering") != 0;
+}
+
+// The name of a node that takes AMQP only with TLS and has no plain port for other hosts, or NULL.
+static const char *node_with_only_tls(struct doctor *d)
+{
+    for (size_t n = 0; doctor_member(d, n); n++) {
+        json_t *listeners = json_object_get(json_object_get(d->statuses, doctor_member(d, n)), "listeners");
+        bool has_tls = false, has_plain = false;
+        for (size_t i = 0; i < json_array_size(listeners); i++) {
+            json_t *l = json_array_get(listeners, i);
+            has_tls |= strcmp(text_at(l, "protocol"), "amqp/ssl") == 0;
+            has_plain |= is_plain_client_port(l);
+        }
+        if (has_tls && !has_plain) {
+            return doctor_member(d, n);
+        }
+    }
+    return NULL;
+}
+
+static void check_plain_ports(struct doctor *d, const char *node, json_t *listeners)
+{
+    const char *other = node_with_only_tls(d);
+    for (size_t i = 0; other && i < json_array_size(listeners); i++) {
+        json_t *l = json_array_get(listeners, i);
+        if (is_plain_client_port(l)) {
+            const struct finding f = {.severity = SEVERITY_WARNING,
+                                      .check = CHECK_PLAIN_PORT,
+                                      .node = node,
+                                      .advice =
+                                          "repeat `warren join` there with --cert and --key, or give it "
+                                          "the other node's settings for TLS; then restart it"};
+            doctor_report(d, f, "%s listens for %s without TLS on port %.0f, although %s has only TLS.", node,
+                          text_at(l, "purpose"), real_or(l, "port", 0), other);
+            return;
+        }
+    }
+}
+
 static void check_unused_data(struct doctor *d, const char *node, json_t *folders)
 {
     for (size_t i = 0; i < json_array_size(folders); i++) {
@@ -588,6 +633,7 @@ static void check_node(struct doctor *d, const char *node)
     check_secret(d, node, facts);
     check_clock(d, node, real_or(facts, "clock_skew_ms", 0));
     check_open_ports(d, node, json_object_get(status, "listeners"));
+    check_plain_ports(d, node, json_object_get(status, "listeners"));
     check_unused_data(d, node, json_object_get(facts, "unused_data"));
     check_auth_backends(d, node, json_object_get(facts, "auth_backends"));
     doctor_check_events(d, node, facts);
@@ -638,11 +684,15 @@ static void check_cluster(struct doctor *d)
         doctor_report(d, f, "The cluster has %u nodes, but only %d can serve.", d->view.nodes, LIMIT_MEMBERS);
     }
     if (d->has_open_guest) {
+        const bool is_confined =
+            config_list_has(&d->request->mgmt->config.settings->loopback_users, span_str("guest"));
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_NOTE,
                                        .check = CHECK_DEFAULT_PASSWORD,
                                        .inspect = json_string("warrenctl change_password guest")},
-                      "The user guest has its default password and is not restricted to loopback addresses.");
+                      "The user guest has its default password%s.",
+                      is_confined ? ", so every account on a node's host can log in"
+                                  : " and is not restricted to loopback addresses");
     }
 }
 

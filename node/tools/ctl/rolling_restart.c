@@ -14,6 +14,7 @@
 #include "node/mgmt/error_code.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/parse.h"
+#include "node/tools/ctl/closing_ports.h"
 #include "node/tools/ctl/interrupt.h"
 #include "node/tools/ctl/local_verbs.h"
 #include "node/tools/ctl/progress_line.h"
@@ -255,6 +256,7 @@ static void show_plan(const struct run *r)
             say(r, "%s will restart with Warren %s.", name, installed);
         } else {
             say(r, "%s will upgrade from Warren %s to %s.", name, text_at(node, "version"), installed);
+            closing_ports_warn(r->target, name, text_at(node, "version"));
         }
         show_classic_queues(r, node);
     }

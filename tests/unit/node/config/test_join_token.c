@@ -124,6 +124,18 @@ START_TEST(a_token_carries_other_defaults_for_queues)
 }
 END_TEST
 
+START_TEST(a_token_carries_the_need_for_tls)
+{
+    ck_assert_int_eq(join_token_decode(buf_span(&text), &decoded, &why), RC_OK);
+    ck_assert(!decoded.needs_tls);
+    token.needs_tls = true;
+    text.len = 0;
+    join_token_encode(&token, &text);
+    ck_assert_int_eq(join_token_decode(buf_span(&text), &decoded, &why), RC_OK);
+    ck_assert(decoded.needs_tls);
+}
+END_TEST
+
 START_TEST(a_token_cannot_bring_further_settings)
 {
     char *const texts[] = {token.secret, token.cluster_name, token.nodes[0].name, token.nodes[0].address};
@@ -180,6 +192,7 @@ int main(void)
     tcase_add_test(tests, every_wrong_or_added_character_is_noticed);
     tcase_add_test(tests, what_pasting_adds_is_ignored);
     tcase_add_test(tests, a_token_carries_other_defaults_for_queues);
+    tcase_add_test(tests, a_token_carries_the_need_for_tls);
     tcase_add_test(tests, a_token_cannot_bring_further_settings);
     tcase_add_test(tests, a_host_that_is_none_or_is_listed_twice_is_refused);
     tcase_add_test(tests, a_token_holds_as_many_nodes_as_a_cluster);
