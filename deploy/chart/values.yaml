@@ -14,6 +14,8 @@ config:
   extraConfiguration: |
     cluster_formation.target_cluster_size_hint = 3
     warren.default_engine = raft
+    # A cluster that runs without TLS needs three steps to get here (docs/operating/security.md).
+    warren.cluster.tls.auth = secret
 resources:
   requests: {cpu: "1", memory: 512Mi}
   limits: {memory: 512Mi}

@@ -1,4 +1,4 @@
-# Warren under RabbitMQ's cluster operator (docs/operating/kubernetes.md). Only `image` is special to Warren.
+# Warren under RabbitMQ's cluster operator (docs/operating/kubernetes.md).
 apiVersion: rabbitmq.com/v1beta1
 kind: RabbitmqCluster
 metadata:
@@ -19,3 +19,5 @@ spec:
       - rabbitmq_shovel
     additionalConfig: |
       warren.default_engine = raft
+      # A cluster that runs without TLS needs three steps to get here (docs/operating/security.md).
+      warren.cluster.tls.auth = secret

@@ -135,7 +135,8 @@ def set_up(hosts, root):
         hosts.shell(host, example("operating/cluster.md", "install -d"))
         etc = hosts.scratch / host / "etc/warren"
         (etc / "conf.d/tls.conf").write_text(example("operating/cluster.md", "warren.cluster.tls.cacertfile"))
-        (etc / "warren.conf").write_text(example("operating/cluster.md", "classic_config"))
+        (etc / "warren.conf").write_text(
+            example("operating/cluster.md", "classic_config").replace("a-long-random-string", "5f3a9c1e" * 4))
         hosts.shell(host, "warren --check-config")
         hosts.start(host)
     wait_until(lambda: subprocess.run(hosts.command("host1", "warrenctl -q await_online_nodes 3 -t 5"),

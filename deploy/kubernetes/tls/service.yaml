@@ -4,6 +4,11 @@ metadata:
   name: warren
 spec:
   ports:
+    - {port: 5672, $patch: delete}
+    - {port: 5552, $patch: delete}
+    - {port: 1883, $patch: delete}
+    - {port: 61613, $patch: delete}
+    - {port: 15672, $patch: delete}
     - {name: amqps, port: 5671}
     - {name: stream-tls, port: 5551}
     - {name: mqtts, port: 8883}
