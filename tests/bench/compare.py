@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from loads import LOADS, STREAM, Broker, Limit, Load, Meter, RunFailed
+from loads import ENGINE_ENV, LOADS, STREAM, Broker, Limit, Load, Meter, RunFailed
 from scratch import BUILD, TOP, compiled, scratch
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
@@ -34,7 +34,8 @@ def new_cluster(conf: Path, build: Path = BUILD) -> Cluster:
     wrap = "env " + " ".join(f"{key}={value}" for key, value in shim_settings().items())
     settings = {"WARREN_CONF": str(conf), "WARREN_WRAP": wrap, "WARREN_PROTOCOLS": "mqtt stomp",
                 "WARREN_BUILD": str(build.absolute())}
-    return Cluster(len(NODES), env=settings)
+    # Another build may not know the key. Its queues without a type are quorum queues.
+    return Cluster(len(NODES), env=settings | (ENGINE_ENV if build == BUILD else {}))
 
 
 @contextlib.contextmanager
@@ -321,7 +322,7 @@ def parse_arguments() -> argparse.Namespace:
 def compare(args: argparse.Namespace) -> None:
     with contextlib.ExitStack() as stack:
         ours = Broker(*args.warren) if args.warren else stack.enter_context(local_warren())
-        brokers = [ours, Broker(*args.rabbitmq)] if args.rabbitmq else [ours]
+        brokers = [ours, Broker(*args.rabbitmq, is_rabbitmq=True)] if args.rabbitmq else [ours]
         if args.other:
             brokers.append(stack.enter_context(local_warren(build=args.other)))
         meters = [stack.enter_context(contextlib.closing(Meter(broker, args.seconds))) for broker in brokers]

@@ -29,6 +29,7 @@ HEADLINES = {
     "quorum-backlog": "Quorum queue, while a backlog builds",
     "quorum-confirm-each": "Quorum queue, waiting for each confirm",
     "quorum-drain-1": "Quorum queue, consumed with prefetch 1",
+    "classic-raft": "Classic queue on `raft`, the default in a cluster (RabbitMQ: a quorum queue)",
     "classic": "Classic queue, persistent",
     "classic-confirm-each": "Classic queue, waiting for each confirm (only Warren syncs first)",
     "stream-protocol": "Stream protocol",
@@ -106,7 +107,8 @@ def measure(loads: list[Load], seconds: int) -> Figures:
                            first.rabbitmqctl("version").strip()],
                           [memory_mib(warren.pid("n1")), memory_mib(rabbitmq.pid(0))])
         brokers = [Broker(*(f"{scheme}://127.0.0.1:{nodes.port('n1', kind)}"
-                            for scheme, kind in SCHEMES.items())) for nodes in (warren, first)]
+                            for scheme, kind in SCHEMES.items()), is_rabbitmq=nodes is first)
+                   for nodes in (warren, first)]
         meters = [stack.enter_context(contextlib.closing(Meter(broker, seconds))) for broker in brokers]
         for meter in meters:
             meter.measure(LOADS[0])  # A broker's first run pays for new files.

@@ -10,10 +10,11 @@ import statistics
 import subprocess
 import sys
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+from loads import ENGINE_ENV, NO_TYPE, ON_RAFT, PATTERNS  # noqa: E402
 from scratch import compiled  # noqa: E402
 from warren import Cluster  # noqa: E402
 
@@ -22,9 +23,10 @@ ALONE = "-s 1000 -c 1 -q 1000"
 CLASSIC = "-f persistent"
 STREAM = "-sq --offset first"
 PATTERN_SECONDS = 3
-COLUMNS = ("instructions", "system calls", "wake-ups", "clock reads", "allocations", "bytes copied")
+COLUMNS = ("instructions", "system calls", "wake-ups", "clock reads", "allocations", "bytes copied", "syncs")
 # The functions whose calls are counted in a column.
 CALLS = {"wake-ups": ("epoll_wait", "epoll_pwait", "sem_wait", "sem_clockwait"),
+         "syncs": ("fsync", "fdatasync"),
          "clock reads": ("clock_gettime",),
          "allocations": ("malloc", "calloc", "realloc", "posix_memalign", "aligned_alloc")}
 # This function of the node's monitor asks each possible descriptor, and valgrind takes the highest ones.
@@ -60,7 +62,17 @@ LOADS = {
     "three-quorum-backlog": Load("-qq -s 1000 -c 1000 -y 0", 150_000, nodes=3, is_default=False),
     "three-stream-protocol": Load("-s 1000 --offset first", 100_000, 3, "rabbitmq-stream", is_default=False),
     "three-quorum-64kB": Load("-qq -s 65536 -c 100 -q 100", 1500, nodes=3, is_default=False),
+    "three-quorum-prefetch-1": Load("-qq -s 1000 -c 1000 -q 1", 2000, nodes=3, is_default=False),
+    "three-quorum-prefetch-10": Load("-qq -s 1000 -c 1000 -q 10", 10_000, nodes=3, is_default=False),
+    "three-quorum-amqp10": Load(f"-qq {BUSY}", 30_000, 3, "amqp10", is_default=False),
+    "three-quorum-stomp": Load(f"-qq {BUSY}", 30_000, 3, "stomp", is_default=False),
+    "three-quorum-queues": Load("-qq --queues 200 -y 0", 200, nodes=3, is_default=False),
+    **{f"three-quorum-{name}": Load(f"{name} quorum", 0, nodes=3, is_default=False) for name in PATTERNS},
 }
+# Each of those with a classic queue on raft in place of the quorum queue.
+LOADS |= {name.replace("quorum", "raft"): replace(
+    load, flags=load.flags.replace("-qq", ON_RAFT).replace(" quorum", f" {NO_TYPE}"), is_default=False)
+    for name, load in LOADS.items() if name.startswith("three-quorum")}
 
 
 def output_of(*command: object) -> str:
@@ -124,10 +136,10 @@ class Node:
         return read_profile(profile) + Counter({"bytes copied": copied})
 
 
-def counted_cluster(build: Path, nodes: int, workers: int) -> Cluster:
+def counted_cluster(build: Path, nodes: int, workers: int, env: dict[str, str]) -> Cluster:
     # Under valgrind on a busy machine, the clients' node would seem slow and give up its leadership.
     conf = f"warren.workers = {workers}\nwarren.step_back_when_slow = false\n"
-    cluster = Cluster(nodes, conf, {"WARREN_BUILD": str(build)})
+    cluster = Cluster(nodes, conf, {"WARREN_BUILD": str(build), "WARREN_PROTOCOLS": "stomp", **env})
     folder = cluster.sandbox.directory
     library = compiled("count_copies", "-shared", "-fPIC", "-fno-builtin", "-Wl,-Bsymbolic", "-ldl")
     cluster.env["WARREN_WRAP"] = (
@@ -141,7 +153,8 @@ def counted_cluster(build: Path, nodes: int, workers: int) -> Cluster:
 
 def run_load(cluster: Cluster, load: Load, perf: Path) -> float:
     """Returns the number of messages."""
-    uri = f"{load.scheme}://127.0.0.1:{cluster.port('n1', 'stream' if 'stream' in load.scheme else 'amqp')}"
+    kind = {"rabbitmq-stream": "stream", "stomp": "stomp"}.get(load.scheme, "amqp")
+    uri = f"{load.scheme}://127.0.0.1:{cluster.port('n1', kind)}"
     if load.messages == 0:
         rate = output_of(compiled("patterns", "-lrabbitmq"), uri, *load.flags.split(), PATTERN_SECONDS)
         return float(rate) * PATTERN_SECONDS
@@ -168,7 +181,7 @@ def measure(cluster: Cluster, name: str, perf: Path, profiles: Path, runs: int) 
         cells = "".join(f"{each:14,.{0 if each >= 100 else 3}f}" for each in medians)
         counts = [run["instructions"] for run in found]
         spread = f"  ({min(counts):,.0f} to {max(counts):,.0f})" if runs > 1 else ""
-        print(f"{row:32}{cells}{spread}", flush=True)
+        print(f"{row:40}{cells}{spread}", flush=True)
 
 
 def main() -> None:
@@ -180,12 +193,13 @@ def main() -> None:
     parser.add_argument("--workers", type=int, default=1)
     parser.add_argument("--profiles", metavar="DIR", type=Path, help="keep the profiles out of the builds")
     args = parser.parse_args()
+    env = ENGINE_ENV if any("raft" in name for name in args.loads) else {}  # Older builds lack that key.
     for number, build in enumerate(args.builds, 1):
         profiles = args.profiles / str(number) if args.profiles else build
         profiles.mkdir(parents=True, exist_ok=True)
-        print(f"{build}\n{'':32}{''.join(f'{column:>14}' for column in COLUMNS)}", flush=True)
+        print(f"{build}\n{'':40}{''.join(f'{column:>14}' for column in COLUMNS)}", flush=True)
         for nodes in sorted({LOADS[name].nodes for name in args.loads}):
-            with counted_cluster(build, nodes, args.workers) as cluster:
+            with counted_cluster(build, nodes, args.workers, env) as cluster:
                 for name in args.loads:
                     if LOADS[name].nodes == nodes:
                         measure(cluster, name, args.builds[0] / "warren-perf", profiles, args.runs)

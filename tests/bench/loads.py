@@ -6,7 +6,7 @@ import subprocess
 import time
 import uuid
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pika
 
@@ -50,6 +50,7 @@ class Load:
     with_tls: bool = False
     at_a_distance: bool = False
     beside_mosquitto: bool = False
+    rabbitmq_flags: str = ""  # They replace `flags` if RabbitMQ has no such queue.
 
     @property
     def is_rate(self) -> bool:
@@ -59,7 +60,8 @@ class Load:
 class Broker:
     """A broker's URIs, one for each protocol. AMQP 1.0 uses the address of AMQP 0-9-1."""
 
-    def __init__(self, *uris: str, flags: str = "") -> None:
+    def __init__(self, *uris: str, flags: str = "", is_rabbitmq: bool = False) -> None:
+        self.is_rabbitmq = is_rabbitmq
         self.flags = flags  # For every run of warren-perf with a time limit.
         self.uris = {re.sub(r"(s|\+tls)?://.*", "", uri): uri for uri in uris}
         self.amqp, self.stream = self.uris.get("amqp", ""), self.uris.get(STREAM, "")
@@ -70,6 +72,10 @@ class Broker:
 BUSY = "-c 1000 -q 1000"
 EACH = "-c 1 -q 1000"
 CLASSIC = "-f persistent"
+NO_TYPE = "undefined"  # With ENGINE_ENV, such a queue is a classic queue on raft.
+ON_RAFT = f"{CLASSIC} -qa x-queue-type={NO_TYPE}"
+# For a Cluster. MQTT sessions keep one replica, as they have in RabbitMQ.
+ENGINE_ENV = {"WARREN_QUEUE_DEFAULT": "warren.default_engine = raft\nmqtt.durable_queue_type = classic"}
 CONFIRMS = "confirmed_per_s"
 MEGABYTE = 1 << 20
 # The description of each pattern, and what the bare broker does for a classic and for a quorum queue.
@@ -100,6 +106,8 @@ LOADS = [
          on_slow_disk=True),
     Load("quorum-declare", "Quorum, queues declared by three clients", "-qq", "declared_per_s",
          Limit(3, DECLARERS), on_slow_disk=True),
+    Load("classic-raft", "Classic on `raft`, beside RabbitMQ's quorum queue", f"{ON_RAFT} {BUSY}",
+         limit=Limit(3, 1000), on_slow_disk=True, rabbitmq_flags=f"-qq {BUSY}"),
     Load("classic", "Classic, persistent", f"{CLASSIC} {BUSY}", limit=Limit(1, 1000), on_slow_disk=True,
          with_tls=True),
     Load("classic-backlog", "Classic, a backlog builds", f"{CLASSIC} -c 1000 -y 0", CONFIRMS, Limit(1, 1000),
@@ -156,6 +164,12 @@ LOADS = [
 ]
 
 
+def on_raft(load: Load) -> Load:
+    """The same load with a classic queue on raft in place of its quorum queue, if it has one."""
+    return replace(load, flags=load.flags.replace("-qq", ON_RAFT),
+                   pattern=load.pattern.replace(" quorum", f" {NO_TYPE}"))
+
+
 def perf_command(uri: str, flags: str) -> list[str]:
     return [str(PERF), "--json", "--uri", uri, "-s", "1000", *flags.split()]
 
@@ -199,6 +213,8 @@ class Meter:
     def measure(self, load: Load) -> float:
         """Returns a rate per second, or a latency in milliseconds."""
         uri = self.broker.uris[load.scheme]
+        if self.broker.is_rabbitmq and load.rabbitmq_flags:
+            load = replace(load, flags=load.rabbitmq_flags)
         if load.figure == "declared_per_s":
             count, seconds = self.declare(load, 10)
             each = max(5, round(count / seconds * self.seconds / DECLARERS / 4))

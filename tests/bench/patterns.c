@@ -4,7 +4,7 @@
 //
 //     patterns URI PATTERN QUEUE_TYPE SECONDS
 //
-// The type "classic-interval" is a classic queue with x-queue-sync = interval.
+// The type "classic-interval" is a classic queue with x-queue-sync = interval. "undefined" names no type.
 #include "tests/bench/loopback.h"
 #include "tests/bench/rabbitmq_c.h"
 #include <string.h>
