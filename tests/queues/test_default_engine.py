@@ -109,7 +109,8 @@ def test_a_declaration_without_a_type_accepts_a_classic_or_quorum_queue(cluster,
     cluster.declare("n2", "was-classic", {})
     cluster.declare("n2", "untyped", CLASSIC)
     Api(cluster).expect(204, "PUT", path("queues", "/", "was-quorum"), {"durable": True, "arguments": limit})
-    assert "skipped" not in import_queues(cluster, tmp_path, {"name": "was-quorum", "arguments": limit}).stderr
+    imported = import_queues(cluster, tmp_path, {"name": "was-quorum", "arguments": limit})
+    assert "was-quorum" not in imported.stderr + imported.stdout
     assert (shape(cluster, "was-classic"), shape(cluster, "untyped")) == (SINGLE, REPLICATED)
     assert "x-delivery-limit" in refusal(cluster, "was-quorum", {"x-delivery-limit": 6})
     for queue, arguments in ("was-stream", {}), ("was-quorum", CLASSIC | limit), ("untyped", QUORUM):
