@@ -177,8 +177,7 @@ bool join_token_set_cluster(struct join_token *t, struct span name, struct span 
 
 void join_token_set_defaults(struct join_token *t, const char *queue_type, bool is_default_engine_raft)
 {
-    const bool is_other = queue_type && strcmp(queue_type, "classic") != 0;
-    snprintf(t->queue_type, sizeof(t->queue_type), "%s", is_other ? queue_type : "");
+    snprintf(t->queue_type, sizeof(t->queue_type), "%s", queue_type);
     t->is_default_engine_solo = !is_default_engine_raft;
 }
 

@@ -38,7 +38,7 @@ MUST_USE bool join_token_add(struct join_token *t, struct span name, struct span
 // Fails for texts that are too long, or that a configuration file cannot hold as they are.
 MUST_USE bool join_token_set_cluster(struct join_token *t, struct span name, struct span secret,
                                      struct buf *why);
-// A new host must treat a queue without a type as the others do. `queue_type` may be NULL.
+// A new host must treat a queue without a type as the others do. `queue_type` may be empty.
 void join_token_set_defaults(struct join_token *t, const char *queue_type, bool is_default_engine_raft);
 
 const struct join_token_node *join_token_find(const struct join_token *t, const char *name);  // Or NULL.

@@ -160,7 +160,9 @@ static void verb_join_token(struct mgmt_request *r)
         free(v);
         return;
     }
-    join_token_set_defaults(&v->token, settings->default_queue_type, settings->is_default_engine_raft);
+    const char *type = settings->default_queue_type;
+    const bool is_usual = strcmp(type, queue_type_name(queue_type_fallback())) == 0;
+    join_token_set_defaults(&v->token, is_usual ? "" : type, settings->is_default_engine_raft);
     request_each_queue(r, note_only_copy, answer, v);
 }
 
