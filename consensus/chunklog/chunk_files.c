@@ -57,6 +57,15 @@ enum rc segment_unlink(struct disk *disk, struct chunklog_id id, uint64_t first_
     return RC_OK;
 }
 
+enum rc chunk_file_sync_open(struct disk *disk, struct disk_file *f)
+{
+    const enum rc rc = disk->sync(f);
+    if (rc == RC_NO_SPACE) {
+        disk_fail(disk);  // The kernel has dropped the pages, so a second sync would succeed without them.
+    }
+    return rc;
+}
+
 enum rc chunk_file_sync(struct disk *disk, struct chunk_path path)
 {
     struct disk_file *f;
@@ -64,11 +73,8 @@ enum rc chunk_file_sync(struct disk *disk, struct chunk_path path)
     if (rc != RC_OK) {
         return rc == RC_NO_FILE ? RC_OK : rc;
     }
-    rc = disk->sync(f);
+    rc = chunk_file_sync_open(disk, f);
     disk->close(f);
-    if (rc == RC_NO_SPACE) {
-        disk_fail(disk);  // The kernel has dropped the pages, so a second sync would succeed without them.
-    }
     return rc;
 }
 

@@ -33,6 +33,8 @@ bool chunk_file_parse(const char *name, struct chunklog_id *id, uint64_t *first_
                       enum chunk_file_kind *kind);
 // Removes a segment and its index. Absent files are no error.
 MUST_USE enum rc segment_unlink(struct disk *disk, struct chunklog_id id, uint64_t first_index);
+// Any failure of this sync fails the disk.
+MUST_USE enum rc chunk_file_sync_open(struct disk *disk, struct disk_file *f);
 // Syncs a file by name. An absent file is no error.
 MUST_USE enum rc chunk_file_sync(struct disk *disk, struct chunk_path path);
 MUST_USE enum rc chunk_file_write(struct disk *disk, struct disk_file *f, uint64_t position,

@@ -88,6 +88,7 @@ struct chunk_store *chunk_store_create(const struct chunk_store_config *config)
     list_init(&store->unrecorded);
     list_init(&store->jobs);
     list_init(&store->postponed);
+    list_init(&store->sharing);
     store->used_recorded = config->used == CHUNK_USED_UNKNOWN ? 0 : config->used;
     store->now_ns = clock_mono_ns(config->clock);
     return store;
@@ -108,7 +109,11 @@ void chunk_store_destroy(struct chunk_store *store)
         segment_close_files(&store->writer.slots[i].files);
     }
     chunk_inventory_close(&store->inventory);
-    deque_deinit(&store->dirty);
+    deque_deinit(&store->dirty.ranges);
+    deque_deinit(&store->synced.ranges);
+    for (uint32_t i = 0; i < CHUNK_DIRECT_WRITES; i++) {
+        free(store->direct[i].buffer);
+    }
     free(store->writer.slots);
     free(store);
 }
@@ -128,8 +133,8 @@ static void repeat_postponed(struct chunk_store *store)
 
 uint64_t chunk_store_turn(struct chunk_store *store)
 {
-    if (store->dirty.count > 0) {
-        chunk_store_write_back(store);
+    if (store->dirty.ranges.count > 0 || store->synced.ranges.count > 0) {
+        chunk_store_release_pages(store);
     }
     if (list_is_empty(&store->ready) && !has_timers(store) && list_is_empty(&store->waiting)) {
         return UINT64_MAX;
@@ -150,6 +155,7 @@ uint64_t chunk_store_turn(struct chunk_store *store)
     if (store->now_ns >= store->repeat_at_ns) {
         repeat_postponed(store);
     }
+    chunk_store_sync_journal(store);
     chunk_store_record_used(store);
     while (store->checkpoints < CHECKPOINTS_MAX && !list_is_empty(&store->waiting)) {
         struct chunklog *log = list_entry(list_pop(&store->waiting), struct chunklog, in_waiting);
@@ -158,6 +164,11 @@ uint64_t chunk_store_turn(struct chunk_store *store)
         }
     }
     return has_timers(store) ? store->tick_at_ns : UINT64_MAX;
+}
+
+void chunk_store_share_syncs(struct chunk_store *store, bool is_allowed)
+{
+    store->shares_syncs = is_allowed && store->config.journal != NULL;
 }
 
 bool chunk_store_is_full(const struct chunk_store *store)

@@ -8,6 +8,7 @@
 #include "node/base/host_trouble.h"
 #include "node/base/log.h"
 #include "node/base/log_names.h"
+#include "node/base/minmax.h"
 #include "node/base/slab.h"
 #include <inttypes.h>
 #include <stdlib.h>
@@ -24,6 +25,7 @@ struct chunklog *chunklog_open(struct chunk_store *store, const struct chunklog_
     log->callbacks = callbacks;
     log->ctx = ctx;
     log->is_first_open = true;
+    log->needed_offset = log->needed_index = UINT64_MAX;
     store->opening++;
     list_init(&log->in_ready);
     list_init(&log->in_timed);
@@ -77,6 +79,7 @@ static void cache_pop(struct chunklog *log)
     assert(log->store->cached_bytes >= cache_cost(c));
     log->store->cached_bytes -= cache_cost(c);
     log->store->unwritten_bytes -= oldest_cached(log) > log->status.written ? c->record.size : 0;
+    log->cache_offset = c->record.end_offset;
     chunk_buf_release(c->slice.buf);
     deque_pop(&log->cache, 1);
     if (log->cache.count == 0) {
@@ -84,9 +87,34 @@ static void cache_pop(struct chunklog *log)
     }
 }
 
+void chunklog_set_needed(struct chunklog *log, uint64_t offset, uint64_t index)
+{
+    log->needed_offset = offset;
+    log->needed_index = index;
+}
+
+bool chunklog_has_reader_behind(const struct chunklog *log)
+{
+    return log->needed_offset < log->cache_offset || log->needed_index < oldest_cached(log);
+}
+
+// One sync can commit more than the ring usually holds. A reader that keeps up must still find those chunks
+// here, because the page cache may never have had them.
+static uint64_t bytes_max_for_oldest(const struct chunklog *log, uint64_t usual)
+{
+    enum { NEEDED_TIMES = 4 };
+    const uint64_t oldest = oldest_cached(log);
+    const bool is_needed =
+        log->needed_index <= oldest || log->needed_offset < chunklog_cached(log, oldest)->record.end_offset;
+    if (!is_needed || chunklog_has_reader_behind(log)) {
+        return usual;
+    }
+    return max_u64(usual, min_u64(NEEDED_TIMES * usual, log->store->dirty_bytes_max));
+}
+
 void chunklog_evict(struct chunklog *log, uint64_t store_bytes_max)
 {
-    while (log->cache.count > 0 && log->store->cached_bytes > store_bytes_max &&
+    while (log->cache.count > 0 && log->store->cached_bytes > bytes_max_for_oldest(log, store_bytes_max) &&
            oldest_cached(log) <= log->status.committed.index && oldest_cached(log) <= log->status.written) {
         cache_pop(log);
     }

@@ -6,6 +6,7 @@
 // never from inside a call.
 #pragma once
 #include "consensus/chunklog/chunk_files.h"
+#include "consensus/chunklog/chunk_journal.h"
 #include "consensus/chunklog/chunk_used.h"
 #include "consensus/consensus.h"
 #include "node/base/exec.h"
@@ -18,17 +19,18 @@ struct chunk_store_config {
     struct disk *disk;
     const struct clock *clock;
     struct exec *write;  // Appends, recovery and repairs.
-    struct exec *sync;   // Updates of streams/used. It runs one job at a time for the whole node.
+    struct exec *sync;   // Syncs of the journal and of streams/used. It runs one job at a time for the node.
     // The syncs that x-stream-sync asks for, by whether a chunk waits for them to count as stored. These two
-    // may run their jobs side by side, and finish them in any order.
+    // may run their jobs side by side, and finish them in any order. The first also runs direct writes.
     struct exec *awaited_sync, *periodic_sync;
-    struct exec *read;        // Reads of chunks that are no longer in memory.
-    struct exec *read_ahead;  // The same for CHUNKLOG_READ_AHEAD. It may run its jobs side by side.
-    struct exec *background;  // Slow work that nobody waits for: periodic syncs and removing files.
-    uint64_t generation;      // From chunk_boot_begin.
-    uint64_t used;            // From chunk_used_read.
-    uint32_t open_logs_max;   // Logs that keep their two descriptors between writes.
-    uint64_t cache_bytes;     // Committed chunks kept in memory for readers and followers.
+    struct exec *read;              // Reads of chunks that are no longer in memory.
+    struct exec *read_ahead;        // The same for CHUNKLOG_READ_AHEAD. It may run its jobs side by side.
+    struct exec *background;        // Slow work that nobody waits for: periodic syncs and removing files.
+    uint64_t generation;            // From chunk_boot_begin.
+    uint64_t used;                  // From chunk_used_read.
+    uint32_t open_logs_max;         // Logs that keep their two descriptors between writes.
+    uint64_t cache_bytes;           // Committed chunks kept in memory for readers and followers.
+    struct chunk_journal *journal;  // The node's, or NULL.
 };
 
 struct chunk_store *chunk_store_create(const struct chunk_store_config *config);
@@ -41,6 +43,8 @@ void chunk_store_destroy(struct chunk_store *store);
 uint64_t chunk_store_turn(struct chunk_store *store);
 // The newest `bytes` that were written are left to the kernel. Older ones are written back. It begins at 0.
 void chunk_store_allow_dirty(struct chunk_store *store, uint64_t bytes);
+// Lets small writes share the syncs of the journal. Until then they do not.
+void chunk_store_share_syncs(struct chunk_store *store, bool is_allowed);
 // True while so much waits to be written that nothing should be appended.
 bool chunk_store_is_full(const struct chunk_store *store);
 // True once a job of this store has met a disk that failed for good (disk.h).
@@ -141,6 +145,9 @@ void chunklog_set_complete(struct chunklog *log);
 // With CHUNKLOG_SYNC_COMMIT, what the log holds unsynced is synced at once.
 void chunklog_set_sync(struct chunklog *log, enum chunklog_sync sync);
 void chunklog_set_alone(struct chunklog *log, bool is_alone);
+// Tells the log the first offset that a reader still needs, and the first chunk that a follower does, or
+// UINT64_MAX. It keeps those in memory if it can, and otherwise keeps its new writes in the page cache.
+void chunklog_set_needed(struct chunklog *log, uint64_t offset, uint64_t index);
 
 // ---- retention ----
 

@@ -3,6 +3,7 @@
 // of what it needs, so no executor thread ever reads a log.
 #pragma once
 #include "consensus/chunklog/chunklog.h"
+#include "consensus/wal/sync_times.h"
 #include "node/base/deque.h"
 #include "node/base/units.h"
 
@@ -47,10 +48,15 @@ struct chunklog {
     struct chunklog_refill *refill;   // The segment before them while it is being copied, or NULL.
 
     // The newest chunks: a ring that ends at status.last. Uncommitted or unwritten ones never leave it.
-    struct deque cache;  // struct cached_chunk
+    struct deque cache;                    // struct cached_chunk
+    uint64_t cache_offset;                 // The first offset in it.
+    uint64_t needed_offset, needed_index;  // See chunklog_set_needed.
 
     struct chunklog_state state;  // As last written to the state file.
     uint64_t data_synced;         // Chunks up to here are synced, though perhaps not their index records.
+    uint64_t unjournaled;         // The last chunk that was written without a copy in the journal.
+    uint64_t journal_mark;        // Of its last copy there. It is 0 if it has had none since it was opened.
+    uint64_t unsynced_bytes;      // Written since its last data sync began.
     uint64_t expire_before;       // Retention wants the segments before this index removed.
     uint64_t appended_at_ns, sync_at_ns, checkpoint_at_ns, retry_at_ns;  // 0: not set.
     uint64_t report_at_ns;  // A failed job is not logged before this.
@@ -105,7 +111,27 @@ struct chunk_writer {
 struct chunk_inventory {
     struct buf buckets[CHUNK_BUCKETS];
     bool is_listed[CHUNK_BUCKETS];
+    bool is_synced[CHUNK_BUCKETS];  // By a recovery of this run.
     bool is_closed;
+};
+
+enum {
+    CHUNK_DIRECT_WRITES = 2,  // At a time in one store. More of them would hold too many chunks in memory.
+    CHUNK_DIRECT_BUFFER_BYTES = 1 << 20,
+};
+
+// What one direct write needs. While it is taken, the rest belongs to that job.
+struct chunk_direct {
+    bool is_taken;
+    bool is_refused;  // The file system has no direct writes.
+    uint8_t *buffer;
+};
+
+// Ranges of segments in the order in which they were written (chunk_page_cache.c).
+struct range_queue {
+    struct deque ranges;
+    uint64_t bytes;
+    uint32_t jobs;  // Under way.
 };
 
 struct chunk_store {
@@ -116,16 +142,20 @@ struct chunk_store {
     struct list logs, ready, timed, waiting, unrecorded, jobs;
     struct list postponed;  // Failed jobs that are submitted again at `repeat_at_ns`.
     uint64_t repeat_at_ns;
+    struct list sharing;    // The data syncs that wait for the next sync of the journal,
+    uint64_t sharing_mark;  // and the mark that covers them.
+    struct sync_times journal_times;
     uint64_t now_ns, tick_at_ns;
     uint64_t cached_bytes, unwritten_bytes;
     uint32_t checkpoints;  // Under way.
-    uint32_t write_backs;  // Likewise.
-    struct deque dirty;    // The ranges that wait for theirs (chunk_write_back.c).
-    uint64_t dirty_bytes, dirty_bytes_max;
+    struct chunk_direct direct[CHUNK_DIRECT_WRITES];
+    struct range_queue dirty;   // Of logs that do not sync. They wait for their write-back.
+    struct range_queue synced;  // Of the others. They wait to leave the page cache.
+    uint64_t dirty_bytes_max;
     uint64_t no_space_at_ns;
     uint64_t failing_since_ns, failed_at_ns;  // The first and the last of a series of failures.
     uint64_t used_recorded;                   // The file streams/used covers the replica ids up to this one.
-    bool has_failed, is_recording_used;
+    bool has_failed, is_recording_used, shares_syncs, is_syncing_journal;
     bool is_used_assumed;  // config.used has yet to replace an unknown value in that file.
 };
 
@@ -160,6 +190,7 @@ void chunklog_free(struct chunklog *log);
 void chunklog_set_timer(struct chunklog *log, uint64_t *timer, uint64_t delay_ns);  // Unless it is set.
 // Reports that the log could not `verb` its files, and starts no job for a second.
 void chunklog_retry_later(struct chunklog *log, const char *verb, enum rc rc);
+bool chunklog_has_reader_behind(const struct chunklog *log);  // It needs chunks that have left the ring.
 void chunklog_evict(struct chunklog *log, uint64_t store_bytes_max);
 struct cached_chunk *chunklog_cached(const struct chunklog *log, uint64_t index);
 uint32_t chunklog_segment_of(const struct chunklog *log, uint64_t index);
@@ -173,14 +204,23 @@ void chunklog_close_descriptors(struct chunklog *log);
 MUST_USE enum rc chunk_writer_make_bucket(struct chunk_writer *w, struct disk *disk, uint64_t stream);
 void chunk_writer_forget(struct chunk_writer *w, struct chunklog_id id);
 
-// chunk_write_back.c
+// chunk_direct.c
+struct chunk_direct *chunk_direct_take(struct chunk_store *store);  // NULL if the write must be a cached one.
+void chunk_direct_trim(struct chunk_store *store);                  // Frees the buffers that are not taken.
+// In a job. It writes through the page cache where direct writes are refused.
+MUST_USE enum rc chunk_direct_write(struct chunk_direct *d, struct disk *disk, struct disk_file *f,
+                                    const struct iovec *iov, uint64_t bytes, uint64_t position);
+
+// chunk_page_cache.c
 // The chunks from `first_index` on have been written to the bytes [from, to) of their segment.
-void chunklog_note_dirty(struct chunklog *log, uint64_t first_index, uint64_t from, uint64_t to);
-void chunk_store_write_back(struct chunk_store *store);  // Starts jobs for the oldest ranges.
+void chunklog_note_written(struct chunklog *log, uint64_t first_index, uint64_t from, uint64_t to);
+void chunk_store_release_pages(struct chunk_store *store);  // Starts jobs for the oldest ranges.
 
 // chunklog_sync.c
 bool chunklog_syncs_before_storing(const struct chunklog *log);
 void chunklog_sync_data(struct chunklog *log);
+void chunk_store_sync_journal(struct chunk_store *store);  // Starts a job for the data syncs that wait.
+void chunk_store_reclaim_journal(struct chunk_store *store);
 bool chunklog_wants_checkpoint(const struct chunklog *log);
 void chunklog_checkpoint(struct chunklog *log);
 

@@ -21,6 +21,7 @@ struct recover_job {
     uint64_t generation;
     bool was_complete;  // The log is open already and knows more than its state file.
     bool is_first_open;
+    bool is_journaled;  // The journal may have copies of its chunks.
     bool records_loss;
     bool is_unused;  // No earlier run of the node has written a chunk for this replica.
     struct known_segments known;
@@ -270,6 +271,20 @@ static enum rc recover_segments(struct recover_job *j, const uint64_t *firsts, s
     return job->disk->sync_dir(job->disk, chunk_bucket_path(job->id.stream).text);
 }
 
+// A log that is opened for the first time has only segments of earlier runs. One sync of a directory covers
+// all of those.
+static enum rc sync_names(struct recover_job *j)
+{
+    struct disk *disk = j->head.disk;
+    bool *is_synced = &j->head.store->inventory.is_synced[j->head.id.stream % CHUNK_BUCKETS];
+    if (!j->is_first_open || !*is_synced) {
+        TRY(disk->sync_dir(disk, chunk_bucket_path(j->head.id.stream).text));
+        TRY(disk->sync_dir(disk, CHUNK_ROOT));
+        *is_synced = true;
+    }
+    return RC_OK;
+}
+
 // What recovery has verified may still be in the page cache only.
 static enum rc sync_recovered(struct recover_job *j)
 {
@@ -284,8 +299,7 @@ static enum rc sync_recovered(struct recover_job *j)
         }
     }
     if (segments[j->status.segments - 1].header.first_index > j->state.synced) {
-        TRY(disk->sync_dir(disk, chunk_bucket_path(j->head.id.stream).text));
-        TRY(disk->sync_dir(disk, CHUNK_ROOT));
+        TRY(sync_names(j));
     }
     j->state.synced = j->status.last.index;
     return RC_OK;
@@ -334,9 +348,24 @@ static enum rc conclude(struct recover_job *j)
     return has_changed ? chunklog_state_write(j->head.disk, j->head.id, &j->state, must_sync) : RC_OK;
 }
 
+// After a power loss, the journal would otherwise bring back what is cut now, on top of newer chunks.
+static enum rc leave_journal(struct recover_job *j, const uint64_t *firsts, size_t count)
+{
+    for (size_t i = count; i-- > 0;) {
+        TRY(chunk_file_sync(j->head.disk, chunk_file_path(j->head.id, firsts[i], CHUNK_FILE_SEGMENT)));
+        if (firsts[i] <= j->state.synced) {
+            break;
+        }
+    }
+    return chunk_journal_revoke(j->head.store->config.journal, j->head.id);
+}
+
 static enum rc recover(struct chunk_job *job)
 {
     struct recover_job *j = (struct recover_job *)job;
+    if (job->store->config.journal != NULL) {
+        TRY(chunk_journal_recover(job->store->config.journal));
+    }
     chunk_writer_forget(&job->store->writer, job->id);
     TRY(chunk_writer_make_bucket(&job->store->writer, job->disk, job->id.stream));
     start_empty(j);
@@ -357,6 +386,9 @@ static enum rc recover(struct chunk_job *job)
     enum rc rc = j->is_first_open
                      ? chunk_inventory_segments(&job->store->inventory, job->disk, job->id, &firsts)
                      : chunk_find_segments(job->disk, job->id, &j->known, &firsts);
+    if (rc == RC_OK && j->is_journaled) {
+        rc = leave_journal(j, (const uint64_t *)firsts.ptr, firsts.len / sizeof(uint64_t));
+    }
     if (rc == RC_OK) {
         rc = recover_segments(j, (const uint64_t *)firsts.ptr, firsts.len / sizeof(uint64_t));
     }
@@ -384,6 +416,9 @@ static void adopt(struct chunklog *log, struct recover_job *j)
     log->recovered = s->last;
     log->state = j->state;
     log->data_synced = s->segments > 0 ? j->state.synced : s->last.index;
+    log->unjournaled = s->last.index;
+    log->journal_mark = log->unsynced_bytes = 0;
+    log->cache_offset = s->last.end_offset;
     log->expire_before = 0;
     log->knows_files = !j->has_strays;
     log->has_recorded_loss = j->has_recorded_loss;
@@ -437,6 +472,7 @@ void chunklog_recover(struct chunklog *log)
     j->generation = log->store->config.generation;
     j->was_complete = log->status.is_complete || log->options.is_new;
     j->is_first_open = log->is_first_open;
+    j->is_journaled = log->journal_mark != 0;
     j->is_unused = log->life == 0 && log->options.id.replica > log->store->config.used;
     log->phase = CHUNKLOG_OPENING;
     exec_submit(log->store->config.write, &j->head.job);

@@ -7,8 +7,10 @@
 // so a crash cannot bring some of them back.
 //
 // The data syncs of different logs overlap. That is safe because a log has at most one at a time, and none
-// relies on another log's: each syncs the directories itself if its own files are new.
+// relies on another log's: each syncs the directories itself if its own files are new. If the journal has a
+// copy of every chunk that a data sync is for, the journal is synced in place of the segment.
 #include "consensus/chunklog/chunklog_parts.h"
+#include "node/base/minmax.h"
 
 struct sync_job {
     struct chunk_job head;
@@ -93,6 +95,7 @@ static void sync_data_finish(struct chunk_job *job)
     assert(log->is_syncing);
     log->is_syncing = false;
     if (job->rc != RC_OK) {
+        log->unjournaled = log->status.written;  // The fault may be the journal's alone.
         chunklog_set_timer(log, &log->sync_at_ns, 0);
     }
     if (note_synced((struct sync_job *)job)) {
@@ -104,12 +107,101 @@ static void sync_data_finish(struct chunk_job *job)
 void chunklog_sync_data(struct chunklog *log)
 {
     assert(!log->is_syncing);
+    struct chunk_store *store = log->store;
     struct sync_job *j =
         sync_job_create(log, log->data_synced, log->status.written, 0, sync_data, sync_data_finish);
     log->is_syncing = true;
-    log->sync_at_ns = 0;
-    const struct chunk_store_config *c = &log->store->config;
+    log->sync_at_ns = log->unsynced_bytes = 0;
+    if (log->unjournaled <= log->data_synced && log->data_synced < log->status.written) {
+        list_add_tail(&store->sharing, &j->head.job.link);
+        store->sharing_mark = max_u64(store->sharing_mark, log->journal_mark);
+        return;
+    }
+    const struct chunk_store_config *c = &store->config;
     exec_submit(chunklog_syncs_before_storing(log) ? c->awaited_sync : c->periodic_sync, &j->head.job);
+}
+
+// ---- the journal ----
+
+struct shared_sync_job {
+    struct chunk_job head;
+    uint64_t mark;
+    bool overlaps;
+    uint64_t bytes, took_ns;
+    struct list syncs;  // The data syncs that it stands for. They never run, and end with its result.
+};
+
+static enum rc sync_journal(struct chunk_job *job)
+{
+    struct shared_sync_job *j = (struct shared_sync_job *)job;
+    const struct chunk_store_config *c = &job->store->config;
+    const uint64_t began_ns = clock_mono_ns(c->clock);
+    const enum rc rc = chunk_journal_sync(c->journal, j->mark, &j->bytes);
+    j->took_ns = clock_mono_ns(c->clock) - began_ns;
+    return rc;
+}
+
+static void sync_journal_finish(struct chunk_job *job)
+{
+    struct shared_sync_job *j = (struct shared_sync_job *)job;
+    if (j->overlaps) {
+        chunk_journal_end_overlap(job->store->config.journal);
+    } else {
+        job->store->is_syncing_journal = false;
+    }
+    if (j->bytes > 0) {
+        sync_times_add(&job->store->journal_times, j->took_ns, j->bytes);
+    }
+    for (struct list *item; (item = list_pop(&j->syncs)) != NULL;) {
+        struct chunk_job *sync = list_entry(item, struct chunk_job, job.link);
+        sync->rc = job->rc;
+        sync->job.done(&sync->job);
+    }
+}
+
+// With one sync at a time, a chunk waits for the rest of the running one and then for its own. So on a
+// distant disk a few overlap, by the rule that the WAL follows.
+void chunk_store_sync_journal(struct chunk_store *store)
+{
+    if (list_is_empty(&store->sharing)) {
+        return;
+    }
+    const bool overlaps = sync_times_favour_overlap(&store->journal_times) &&
+                          chunk_journal_begin_overlap(store->config.journal);
+    if (!overlaps && store->is_syncing_journal) {
+        return;
+    }
+    struct shared_sync_job *j = chunk_job_create(store, NULL, sizeof(*j), sync_journal, sync_journal_finish);
+    j->mark = store->sharing_mark;
+    j->overlaps = overlaps;
+    list_init(&j->syncs);
+    list_splice(&j->syncs, &store->sharing);
+    store->is_syncing_journal |= !overlaps;
+    exec_submit(overlaps ? store->config.awaited_sync : store->config.sync, &j->head.job);
+}
+
+struct reclaim_job {
+    struct chunk_job head;
+    bool is_done;
+};
+
+static enum rc reclaim(struct chunk_job *job)
+{
+    return chunk_journal_reclaim(job->store->config.journal, &((struct reclaim_job *)job)->is_done);
+}
+
+static void reclaim_finish(struct chunk_job *job)
+{
+    if (!((struct reclaim_job *)job)->is_done) {
+        chunk_store_reclaim_journal(job->store);
+    }
+}
+
+void chunk_store_reclaim_journal(struct chunk_store *store)
+{
+    struct reclaim_job *j = chunk_job_create(store, NULL, sizeof(*j), reclaim, reclaim_finish);
+    j->head.is_repeated = true;
+    exec_submit(store->config.background, &j->head.job);
 }
 
 // ---- checkpoints ----
@@ -234,6 +326,11 @@ bool chunk_store_sync_all(struct chunk_store *store, uint64_t deadline_ns)
         struct sync_job *j = sync_job_create(log, log->state.synced, log->status.last.index, 0, NULL, NULL);
         if (sync_files(j, true) != RC_OK) {
             return false;
+        }
+        if (chunklog_syncs_before_storing(log) && !log->is_checkpointing) {
+            // This only spares the next start the same syncs.
+            log->state.synced = log->status.written;
+            (void)!chunklog_state_write(store->config.disk, log->options.id, &log->state, false);
         }
     }
     return true;

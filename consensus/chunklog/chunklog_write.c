@@ -4,10 +4,18 @@
 // One job writes everything that was appended while the previous one ran, with one call per file. The chunks
 // go first, so a valid index record never points at bytes that the kernel has not seen. A write that fails
 // for lack of space is repeated later at the same position.
+//
+// A log that syncs has two more ways. A small write is copied to the journal, to share its sync. A large one
+// goes past the page cache, unless a reader is behind and will soon want it from there. Such a write waits
+// for the device, so it runs beside the syncs and holds up no other log.
 #include "consensus/chunklog/chunklog_parts.h"
 #include <stdlib.h>
 
-enum { WRITE_CHUNKS_MAX = 1000 };  // Stays below IOV_MAX.
+enum {
+    WRITE_CHUNKS_MAX = 1000,       // Stays below IOV_MAX.
+    DIRECT_BYTES_MIN = 256 << 10,  // Below this, the wait for the device costs more than the cache does.
+    WRITE_BYTES = 4 << 20,  // So that the first chunks of a backlog are synced while the rest is written.
+};
 #define SYNC_INTERVAL_NS NS_PER_S
 
 // ---- descriptors ----
@@ -78,6 +86,7 @@ static enum rc forget_descriptors(struct chunk_job *job)
 
 void chunklog_close_descriptors(struct chunklog *log)
 {
+    chunk_direct_trim(log->store);
     struct chunk_job *j = chunk_job_create(log->store, log, sizeof(*j), forget_descriptors, NULL);
     exec_submit(log->store->config.write, &j->job);
 }
@@ -89,23 +98,29 @@ struct write_job {
     struct chunk_job head;
     struct segment_header segment;
     uint64_t first_index;
+    uint64_t bytes;               // Of the chunks.
+    struct chunk_direct *direct;  // NULL for a write through the page cache.
+    bool wants_journal;
+    struct chunk_journal_receipt receipt;
     uint32_t count;
     struct cached_chunk chunks[];
 };
 
-static enum rc write_chunks(struct chunk_job *job)
+static bool starts_segment(const struct write_job *j)
 {
-    struct write_job *j = (struct write_job *)job;
-    struct open_segment *files;
-    const bool is_first = j->first_index == j->segment.first_index;
-    TRY(writer_open(job, j->segment.first_index, is_first, &files));
+    return j->first_index == j->segment.first_index;
+}
+
+static enum rc write_files(struct write_job *j, const struct open_segment *files)
+{
+    struct disk *disk = j->head.disk;
     uint8_t header_bytes[SEGMENT_HEADER_BYTES];
     uint8_t record_bytes[SEGMENT_HEADER_BYTES + WRITE_CHUNKS_MAX * INDEX_RECORD_BYTES];
     struct buf header = {.ptr = header_bytes, .cap = sizeof(header_bytes)};
     struct buf records = {.ptr = record_bytes, .cap = sizeof(record_bytes)};
     struct iovec iov[1 + WRITE_CHUNKS_MAX];
     int count = 0;
-    if (is_first) {
+    if (starts_segment(j)) {
         segment_header_encode(&j->segment, CHUNK_FILE_SEGMENT, &header);
         segment_header_encode(&j->segment, CHUNK_FILE_INDEX, &records);
         iov[count++] = (struct iovec){.iov_base = header.ptr, .iov_len = header.len};
@@ -115,9 +130,36 @@ static enum rc write_chunks(struct chunk_job *job)
         iov[count++] = (struct iovec){.iov_base = (void *)bytes.ptr, .iov_len = bytes.len};
         index_record_encode(&j->chunks[i].record, j->first_index + i, &records);
     }
-    TRY(job->disk->writev(files->data, iov, count, is_first ? 0 : j->chunks[0].record.position));
-    const uint64_t position = is_first ? 0 : index_position(j->segment.first_index, j->first_index);
-    return chunk_file_write(job->disk, files->index, position, buf_span(&records));
+    const uint64_t position = j->chunks[0].record.position - header.len;
+    TRY(j->direct != NULL
+            ? chunk_direct_write(j->direct, disk, files->data, iov, header.len + j->bytes, position)
+            : disk->writev(files->data, iov, count, position));
+    TRY(chunk_file_write(disk, files->index,
+                         index_position(j->segment.first_index, j->first_index) - header.len,
+                         buf_span(&records)));
+    if (j->wants_journal) {
+        const struct chunk_journal_write copy = {j->head.id, j->segment.first_index, position, iov, count};
+        j->receipt = chunk_journal_append(j->head.store->config.journal, &copy);
+    }
+    return RC_OK;
+}
+
+static enum rc write_cached(struct chunk_job *job)
+{
+    struct write_job *j = (struct write_job *)job;
+    struct open_segment *files;
+    TRY(writer_open(job, j->segment.first_index, starts_segment(j), &files));
+    return write_files(j, files);
+}
+
+static enum rc write_direct(struct chunk_job *job)
+{
+    struct write_job *j = (struct write_job *)job;
+    struct open_segment files;
+    TRY(segment_open_files(job->disk, job->id, j->segment.first_index, DISK_WRITE | DISK_CREATE, &files));
+    const enum rc rc = write_files(j, &files);
+    segment_close_files(&files);
+    return rc;
 }
 
 static void write_finish(struct chunk_job *job)
@@ -127,13 +169,23 @@ static void write_finish(struct chunk_job *job)
     assert(log->is_writing);
     assert(j->first_index == log->status.written + 1);
     log->is_writing = false;
+    if (j->direct != NULL) {
+        j->direct->is_taken = false;
+    }
+    if (j->receipt.must_reclaim) {
+        chunk_store_reclaim_journal(job->store);
+    }
     if (job->rc != RC_OK) {
         chunklog_retry_later(log, "write", job->rc);
         return;
     }
     log->status.written += j->count;
-    for (uint32_t i = 0; i < j->count; i++) {
-        job->store->unwritten_bytes -= j->chunks[i].record.size;
+    log->unsynced_bytes += j->bytes;
+    job->store->unwritten_bytes -= j->bytes;
+    if (j->receipt.mark != 0) {
+        log->journal_mark = j->receipt.mark;
+    } else {
+        log->unjournaled = log->status.written;
     }
     chunklog_set_timer(log, &log->checkpoint_at_ns, CHUNKLOG_CHECKPOINT_NS);
     if (log->options.sync == CHUNKLOG_SYNC_INTERVAL) {
@@ -141,10 +193,23 @@ static void write_finish(struct chunk_job *job)
     }
     chunklog_update_stored(log);
     if (log->phase == CHUNKLOG_OPEN) {
-        const struct index_record *last = &j->chunks[j->count - 1].record;
-        chunklog_note_dirty(log, j->first_index, j->chunks[0].record.position, last->position + last->size);
+        const uint64_t position = j->chunks[0].record.position;
+        chunklog_note_written(log, j->first_index, position, position + j->bytes);
         log->callbacks->advanced(log->ctx);
     }
+}
+
+// The journal creates no file, so the first write of a segment has a sync of its own, which covers the name.
+static void choose_way(struct chunklog *log, struct write_job *j)
+{
+    if (!chunklog_syncs_before_storing(log)) {
+        return;
+    }
+    if (j->bytes >= DIRECT_BYTES_MIN && !chunklog_has_reader_behind(log)) {
+        j->direct = chunk_direct_take(log->store);
+    }
+    j->wants_journal = log->store->shares_syncs && !starts_segment(j) &&
+                       log->unsynced_bytes + j->bytes <= CHUNK_JOURNAL_WRITE_MAX;
 }
 
 // The job borrows the chunks from the ring, which they cannot leave before they are written.
@@ -161,15 +226,19 @@ void chunklog_write(struct chunklog *log)
                                                             : log->status.last.index + 1;
     const uint32_t count = end - first < WRITE_CHUNKS_MAX ? (uint32_t)(end - first) : WRITE_CHUNKS_MAX;
     struct write_job *j = chunk_job_create(log->store, log, sizeof(*j) + count * sizeof(j->chunks[0]),
-                                           write_chunks, write_finish);
+                                           write_cached, write_finish);
     j->segment = log->segments[segment].header;
     j->first_index = first;
-    j->count = count;
-    for (uint32_t i = 0; i < count; i++) {
-        j->chunks[i] = *chunklog_cached(log, first + i);
+    for (; j->count < count && j->bytes < WRITE_BYTES; j->count++) {
+        j->chunks[j->count] = *chunklog_cached(log, first + j->count);
+        j->bytes += j->chunks[j->count].record.size;
     }
+    choose_way(log, j);
     log->is_writing = true;
     log->appended_at_ns = 0;
     chunklog_set_timer(log, &log->appended_at_ns, 0);
-    exec_submit(log->store->config.write, &j->head.job);
+    if (j->direct != NULL) {
+        j->head.work = write_direct;
+    }
+    exec_submit(j->direct != NULL ? log->store->config.awaited_sync : log->store->config.write, &j->head.job);
 }

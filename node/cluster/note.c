@@ -2,7 +2,7 @@
 // The note "rejoin" (note.h). It goes before what it announces and stays until that is done, so a crash in
 // between starts it over.
 #include "node/cluster/note.h"
-#include "consensus/chunklog/chunk_files.h"
+#include "consensus/chunklog/chunk_journal.h"
 #include "node/cluster/progress.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -173,6 +173,8 @@ static enum rc wipe_all(struct wipe *w)
     if (w->aside[0] != '\0') {  // A start refuses a folder of streams that has only its mark.
         TRY(wipe_if_there(w, CHUNK_ROOT "/boot", "boot"));
     }
+    TRY(wipe_if_there(w, CHUNK_ROOT "/" CHUNK_JOURNAL_FIRST, CHUNK_JOURNAL_FIRST));
+    TRY(wipe_if_there(w, CHUNK_ROOT "/" CHUNK_JOURNAL_SECOND, CHUNK_JOURNAL_SECOND));
     TRY(wipe_if_there(w, CHUNK_ROOT "/" DISK_FOLDER_MARK, DISK_FOLDER_MARK));
     // The identity last: without it what lies beside it counts as damage.
     static const char *const files[] = {"store.failed", STALE_FILE, PROGRESS_FILE, "metadata-members", "identity"};

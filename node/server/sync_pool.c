@@ -148,7 +148,8 @@ static bool needs_spare(const struct sync_pool *p, enum sync_kind kind)
         return false;
     }
     // Every node has a serial job at its start, even one that will never sync a stream.
-    return kind != SYNC_SERIAL || !list_is_empty(&p->waiting[SYNC_AWAITED]);
+    return kind != SYNC_SERIAL || !list_is_empty(&p->waiting[SYNC_AWAITED]) ||
+           !list_is_empty(&p->waiting[SYNC_PERIODIC]);
 }
 
 // It is called with the mutex, and gives it up meanwhile.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The threads that sync the files of streams. Each stream has files of its own, so one sync cannot cover
-// several streams, and a slow disk serves many only if their syncs run side by side.
+// The threads that sync the files of streams. Only small writes share a sync. Each busy stream syncs files of
+// its own, and a slow disk serves many only if their syncs run side by side.
 //
 // A second pool reads ahead for the readers of streams, as SYNC_PERIODIC jobs.
 //

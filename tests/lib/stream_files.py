@@ -56,6 +56,12 @@ def reboot(cluster, node):
     Path(cluster.root, node, "streams", "boot").unlink(missing_ok=True)
 
 
+def lose_journal(cluster, node):
+    """After a reboot, the journal of a stopped node would undo what a test has done to the end of a segment."""
+    for path in Path(cluster.root, node, "streams").glob("journal-*"):
+        path.unlink()
+
+
 def cut_power(cluster, *nodes):
     """For nodes that run under powercut.c."""
     pids = [cluster.pid(node) for node in nodes]

@@ -83,7 +83,11 @@ class Volume:
             os.close(folder)
 
     def mount_again(self):
-        run("umount", self.path)
+        """It mounts a copy, since another test's mount namespace may keep the stopped file system alive."""
+        copy = self.image.with_suffix(".copy")
+        run("umount", "--lazy", self.path)
+        run("cp", "--sparse=always", self.image, copy)
+        copy.replace(self.image)
         run("mount", "-o", "loop,noatime", self.image, self.path)
 
     def empty(self):

@@ -180,7 +180,7 @@ def test_a_damaged_replica_is_reported_until_it_is_repaired():
 
 
 def test_a_stream_that_waits_for_an_absent_replica(cluster):
-    queues = Queues(cluster, "n3")
+    queues = Queues(cluster, "n3", stream={"x-stream-sync": "none"})
     for node in ("n2", "n3"):
         cluster.do("kill", node)
     Path(cluster.root, "n2", "streams", "boot").unlink()  # As after a power loss.

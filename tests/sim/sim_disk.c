@@ -149,6 +149,14 @@ static enum rc sim_writev(struct disk_file *f, const struct iovec *iov, int coun
     return RC_OK;
 }
 
+// It promises no more than another write.
+static enum rc sim_write_direct(struct disk_file *f, struct span bytes, uint64_t offset)
+{
+    assert(((uintptr_t)bytes.ptr | bytes.len | offset) % DISK_DIRECT_ALIGN == 0);
+    f->inode->disk->counters.direct_writes++;
+    return sim_writev(f, &(struct iovec){.iov_base = (void *)bytes.ptr, .iov_len = bytes.len}, 1, offset);
+}
+
 static enum rc sim_sync(struct disk_file *f)
 {
     struct sim_disk *s = f->inode->disk;
@@ -371,6 +379,7 @@ struct sim_disk *sim_disk_create(void)
         .close = sim_close,
         .allocate = sim_allocate,
         .writev = sim_writev,
+        .write_direct = sim_write_direct,
         .sync = sim_sync,
         .read = sim_read,
         .read_direct = sim_read_direct,

@@ -13,7 +13,7 @@
 struct sim_disk;
 
 struct sim_disk_counters {
-    uint64_t writes, syncs, dir_syncs, links, uncached_files, crashes;
+    uint64_t writes, direct_writes, syncs, dir_syncs, links, uncached_files, crashes;
     uint64_t kept_writes, lost_writes, torn_writes;  // Of unsynced writes, at crashes.
     uint64_t lost_dir_changes;
 };

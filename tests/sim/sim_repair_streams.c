@@ -153,7 +153,7 @@ void sim_streams_destroy(struct sim_streams *s)
     for (struct list *item; (item = list_pop(&s->grants)) != NULL;) {
         free(list_entry(item, struct grant_write, link));
     }
-    free(s->driver->shared);
+    stream_shared_destroy(s->driver->shared);
     free(s->driver);
     free(s);
 }

@@ -62,6 +62,7 @@ struct world_node {
     uint64_t incarnation;
     uint64_t boot, generation, used;
     struct sim_disk *disk;
+    struct chunk_journal *journal;
     uint32_t workers_count;
     struct world_worker workers[WORLD_WORKERS_MAX];
     struct world_link links[WORLD_NODES_MAX + 1][WORLD_WORKERS_MAX];  // To each node, from each worker.

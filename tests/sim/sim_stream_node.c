@@ -339,6 +339,7 @@ static void worker_start(struct world_node *n, uint32_t number)
                   .read = exec_init(&worker->read, worker, w->disk_delay / 4),
                   .read_ahead = read_ahead,
                   .background = exec_init(&worker->background, worker, 4 * w->disk_delay),
+                  .journal = n->journal,
                   .generation = n->generation,
                   .used = n->used,
                   .open_logs_max = 1,
@@ -370,6 +371,11 @@ void world_node_start(struct world_node *n)
     n->generation =
         chunk_boot_begin(sim_disk_base(n->disk), span_of(&n->boot, sizeof(n->boot)), rng_next(&w->rng));
     n->used = chunk_used_read(sim_disk_base(n->disk));
+    n->journal =
+        chunk_journal_create(&(struct chunk_journal_config){.disk = sim_disk_base(n->disk),
+                                                            .generation = n->generation,
+                                                            .rng_seed = rng_next(&w->rng),
+                                                            .file_bytes = 500u << world_range(w, 0, 6)});
     n->workers_count = (uint32_t)world_range(w, 1, WORLD_WORKERS_MAX);
     memset(n->sees, 0, sizeof(n->sees));
     for (uint32_t i = 0; i < n->workers_count; i++) {
@@ -396,6 +402,7 @@ void world_node_crash(struct world_node *n, bool loses_power)
     for (uint32_t i = 0; i < n->workers_count; i++) {
         stream_service_destroy(n->workers[i].service);
     }
+    chunk_journal_destroy(n->journal);
     world_links_end(n);
     world_links_changed(w);
 }

@@ -6,7 +6,7 @@ import pytest
 from every_type import start
 from http_api import Api, path
 from standby_sites import KINDS, Pair, StandbySite, bodies, own_pair
-from stream_files import file_with, reboot
+from stream_files import file_with, lose_journal, reboot
 from waiting import wait_until
 from warren import PREVIOUS_RELEASE, Cluster, release_build
 
@@ -100,6 +100,7 @@ def test_a_forced_promotion_finds_that_an_only_replica_has_lost_its_tail():
         second.do("kill", "n1")
         segment = file_with(second, "n1", b"second")
         segment.write_bytes(segment.read_bytes().partition(b"second")[0])
+        lose_journal(second, "n1")
         reboot(second, "n1")
         start(second, "n1")
         refusal = pair.standby.refusal("promote_standby", "--force")

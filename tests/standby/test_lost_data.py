@@ -7,7 +7,7 @@ import pytest
 from every_type import start
 from reshaping import forget, give_up_disk, replace
 from standby_sites import KINDS, StandbySite, bodies, damage_log, nodes_of, own_pair
-from stream_files import content_of, file_with, files, reboot
+from stream_files import content_of, file_with, files, lose_journal, reboot
 from waiting import wait_until
 
 SIZES = pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.long)])
@@ -151,6 +151,7 @@ def test_a_stream_whose_replicas_all_lose_their_last_chunk():
         for node in nodes_of(first):
             segment = file_with(first, node, lost)
             segment.write_bytes(segment.read_bytes().partition(lost)[0])
+            lose_journal(first, node)
             reboot(first, node)
         start(first, *nodes_of(first))
         wait_until(lambda: pair.primary.confirms("stream", b"another"))

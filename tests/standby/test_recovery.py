@@ -12,7 +12,7 @@ import pytest
 from every_type import start
 from http_api import path
 from standby_sites import KINDS, StandbySite, bodies, own_pair
-from stream_files import content_of, file_with, reboot
+from stream_files import content_of, file_with, lose_journal, reboot
 from waiting import LIMIT_S, wait_until
 from warren import build
 
@@ -122,6 +122,7 @@ def test_a_stream_that_gives_copied_offsets_again_is_recovered():
         file = file_with(old.broker, "n1", b"second")
         with open(file, "r+b") as segment:
             segment.truncate(content_of(file).index(b"second"))
+        lose_journal(old.broker, "n1")
         reboot(old.broker, "n1")
         start(old.broker, "n1")
         old.publish("", "stream", b"third")

@@ -69,6 +69,43 @@ def test_a_power_cut_under_load_loses_nothing_that_was_confirmed(nodes, kind):
         check(cluster, confirmed)
 
 
+def hold_level(cluster, arguments=None):
+    """Also creates the streams."""
+    wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] == LEVEL - 1, "its level")
+    cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
+    with connect(cluster) as client:
+        for stream in SIZES:
+            assert client.create(stream, arguments) == Code.OK
+
+
+def upgrade(cluster, nodes):
+    cluster.env["WARREN_BUILD"] = build
+    for node in nodes:
+        cluster.do("stop", node)
+        start(cluster, node)
+
+
+def write(cluster, numbers):
+    with connect(cluster) as client:
+        declare_publishers(client, SIZES)
+        for publisher, stream in enumerate(SIZES):
+            for number in numbers:
+                client.write(publisher, number, [body(stream, number)])
+
+
+@pytest.mark.long
+def test_the_previous_release_takes_back_synced_streams_after_a_power_cut_at_its_level():
+    old = release_build(PREVIOUS_RELEASE)
+    with Cluster(1, CONF, {"WARREN_BUILD": old}) as cluster, on_volumes(cluster, ["n1"], VOLUME_MIB) as volumes:
+        hold_level(cluster, {"stream-sync": "commit"})
+        upgrade(cluster, volumes)
+        write(cluster, range(10))
+        cut_power(cluster, volumes)
+        cluster.env["WARREN_BUILD"] = old
+        start(cluster, "n1")
+        check(cluster, dict.fromkeys(SIZES, 10))
+
+
 def is_promised(volume):
     """Whether the state file of every replica says that it has synced all that it has acknowledged."""
     states = [path.read_bytes() for path in volume.path.glob("streams/*/*.state")]
@@ -78,26 +115,12 @@ def is_promised(volume):
 @pytest.mark.long
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_running_streams_of_the_previous_release_sync_what_they_hold_when_the_level_rises(nodes):
-    def write(numbers):
-        with connect(cluster) as client:
-            declare_publishers(client, SIZES)
-            for publisher, stream in enumerate(SIZES):
-                for number in numbers:
-                    client.write(publisher, number, [body(stream, number)])
-
     cluster = Cluster(nodes, CONF, {"WARREN_BUILD": release_build(PREVIOUS_RELEASE)})
     with cluster, on_volumes(cluster, NODES[:nodes], VOLUME_MIB) as volumes:
-        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] == LEVEL - 1, "its level")
-        cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        with connect(cluster) as client:
-            for stream in SIZES:
-                assert client.create(stream) == Code.OK
-        write(range(5))
-        cluster.env["WARREN_BUILD"] = build
-        for node in volumes:
-            cluster.do("stop", node)
-            start(cluster, node)
-        write(range(5, 10))
+        hold_level(cluster)
+        write(cluster, range(5))
+        upgrade(cluster, volumes)
+        write(cluster, range(5, 10))
         assert not any(map(is_promised, volumes.values()))
         cluster.ctl("n1", "enable_feature_flag", f"warren_level_{LEVEL}")
         wait_until(lambda: all(map(is_promised, volumes.values())), "the syncs")

@@ -1,4 +1,4 @@
-"""The syncs of many streams overlap, and each confirm still waits for its own."""
+"""Streams share a sync or overlap theirs, and each confirm still waits for one."""
 import contextlib
 from collections import Counter
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 from injection import needs_strace, slow_syncs, threads_of
 from stream_client import Code, Confirm
 from stream_files import cut_power, read_from, start
-from stream_testing import NODES, connect, declare_publishers
+from stream_testing import NODES, connect, declare_publishers, new_stream
 from waiting import wait_until
 from warren import Cluster, compile_injector
 
@@ -46,10 +46,23 @@ def test_streams_wait_for_their_syncs_side_by_side(single):
             client.write(publisher, 0, [b"first"])
         with slow_syncs(single, ["n1"], 3600):
             for publisher in range(len(streams)):
-                client.publish(publisher, 1, [b"held"])
+                client.publish(publisher, 1, [bytes(40_000)])  # Too large for the journal.
             wait_until(lambda: sync_threads(pid) == SYNC_THREADS_MAX, "a thread for each sync")
             assert client.poll(Confirm) is None
         assert client.wait_confirms(len(streams)) == [1] * len(streams)
+
+
+@needs_strace
+def test_a_small_write_waits_for_the_sync_that_it_shares(single):
+    with connect(single) as client:
+        stream = new_stream(client)
+        client.write(0, 0, [b"first"])
+        with slow_syncs(single, ["n1"], 3600):
+            client.publish(0, 1, [stream.encode() * 3])
+            journal = list(Path(single.root, "n1", "streams").glob("journal-*"))
+            wait_until(lambda: any(stream.encode() * 3 in path.read_bytes() for path in journal), "its copy")
+            assert client.poll(Confirm) is None
+        assert client.wait_confirms(1) == [1]
 
 
 @pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.long)])

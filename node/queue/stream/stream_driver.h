@@ -30,8 +30,9 @@ struct stream_shared_config {
     uint32_t open_logs_max;  // Of the node.
     uint32_t cache_bytes;    // Of each worker's chunk store.
 };
-// Gives the `shared` of stream_driver_create, which is one allocation.
+// Gives the `shared` of stream_driver_create.
 struct stream_shared *stream_shared_create(const struct stream_shared_config *config);
+void stream_shared_destroy(struct stream_shared *shared);
 
 // The members of struct queue_driver that other files implement.
 // stream_node.c

@@ -11,11 +11,13 @@
 enum {
     FILES_PER_LOG = 2,
     CACHE_BYTES = 8 << 20,
+    JOURNAL_FILE_BYTES = 4 << 20,
     STOP_SYNC_MS = 2000,
 };
 
 struct stream_shared {
     struct disk *disk;
+    struct chunk_journal *journal;
     uint64_t generation;  // See chunk_boot.h.
     uint64_t used;        // See chunk_used.h.
     uint32_t workers;
@@ -32,7 +34,17 @@ struct stream_shared *stream_shared_create(const struct stream_shared_config *co
     n->cache_bytes = config->cache_bytes;
     n->generation = chunk_boot_begin(n->disk, config->boot_id, config->rng_seed);
     n->used = chunk_used_read(n->disk);
+    n->journal = chunk_journal_create(&(struct chunk_journal_config){.disk = n->disk,
+                                                                     .generation = n->generation,
+                                                                     .rng_seed = config->rng_seed,
+                                                                     .file_bytes = JOURNAL_FILE_BYTES});
     return n;
+}
+
+void stream_shared_destroy(struct stream_shared *shared)
+{
+    chunk_journal_destroy(shared->journal);
+    free(shared);
 }
 
 void *stream_node_start(struct disk *disk, uint32_t workers, uint32_t files_max, uint64_t rng_seed)
@@ -59,6 +71,7 @@ void stream_node_stop(void *shared)
             return;
         }
     }
+    chunk_journal_end(n->journal);
     chunk_boot_end(n->disk, n->generation);
 }
 
@@ -172,6 +185,7 @@ void *stream_driver_create(enum queue_type type, const struct queue_driver_env *
                   .read = env->read,
                   .read_ahead = env->read_ahead,
                   .background = env->background,
+                  .journal = d->shared->journal,
                   .generation = d->shared->generation,
                   .used = d->shared->used,
                   .open_logs_max = d->shared->open_logs_max,

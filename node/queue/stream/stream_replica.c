@@ -397,6 +397,7 @@ void replica_run(struct stream_replica *r)
     }
     election_run(r);
     serve_waiting(r);
+    chunklog_set_needed(r->log, serve_lowest_offset(r), replication_lowest_index(r));
     if (r->must_tell_readers) {
         tell_readers(r);
     }

@@ -130,7 +130,9 @@ void replication_receive(struct stream_replica *r, const struct stream_packet *p
 void replication_reply(struct stream_replica *r, const struct consensus_msg *m);
 // Whether a running member is being sent committed chunks from disk, or lacks some and has a full window.
 bool replication_is_far_behind(const struct stream_replica *r, uint32_t position);
-void replication_feed(struct stream_replica *r);  // On the leader.
+uint64_t
+replication_lowest_index(const struct stream_replica *r);  // That a running follower lacks, or UINT64_MAX.
+void replication_feed(struct stream_replica *r);           // On the leader.
 
 // stream_repair.c
 void repair_note(struct stream_replica *r,
@@ -199,6 +201,8 @@ void serve_read(struct stream_replica *r, const struct stream_packet *p);
 void serve_close(struct stream_replica *r, const struct stream_packet *p);
 void serve_query(struct stream_replica *r, const struct stream_packet *p);
 void serve_waiting(struct stream_replica *r);
+uint64_t
+serve_lowest_offset(const struct stream_replica *r);  // That a reader has last asked for, or UINT64_MAX.
 void serve_drop_readers(struct stream_replica *r, uint32_t node);  // 0: of all nodes.
 void serve_again(struct stream_replica *r);  // Has serve_waiting look at the readers without a new commit.
 

@@ -170,6 +170,19 @@ bool replication_is_far_behind(const struct stream_replica *r, uint32_t position
            feed->old_bytes + feed->new_bytes >= WINDOW_BYTES;
 }
 
+uint64_t replication_lowest_index(const struct stream_replica *r)
+{
+    uint64_t lowest = UINT64_MAX;
+    for (uint32_t i = 0; r->feeds != NULL && i < r->feeds_count; i++) {
+        const struct member *m = &r->stream->grant.members[i];
+        const uint64_t next = r->ops->stored_by(r->engine, i) + 1;
+        if (next < lowest && m->replica_id != r->id && stream_node(r->service, m->node_id).is_alive) {
+            lowest = next;
+        }
+    }
+    return lowest;
+}
+
 void replication_feed(struct stream_replica *r)
 {
     assert(r->feeds != NULL);

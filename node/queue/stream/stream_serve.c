@@ -204,6 +204,16 @@ void serve_again(struct stream_replica *r)
     replica_wake(r);
 }
 
+uint64_t serve_lowest_offset(const struct stream_replica *r)
+{
+    uint64_t lowest = UINT64_MAX;
+    list_each(item, &r->readers)
+    {
+        lowest = min_u64(lowest, list_entry(item, struct remote_reader, in_replica)->offset);
+    }
+    return lowest;
+}
+
 static void drop(struct stream_replica *r, struct remote_reader *reader)
 {
     map_remove(&r->service->remote_readers, reader->client);

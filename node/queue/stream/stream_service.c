@@ -415,6 +415,7 @@ void stream_service_turn(struct stream_service *s)
     s->was_store_full = chunk_store_is_full(s->store);
     stream_links_flush(s);
     chunk_store_allow_dirty(s->store, dirty_bytes_max(s));
+    chunk_store_share_syncs(s->store, stream_has_feature(s, FEATURE_SHARED_STREAM_SYNCS));
     s->store_at_ns = chunk_store_turn(s->store);
 }
 

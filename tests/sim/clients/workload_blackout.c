@@ -32,6 +32,10 @@ void workload_blackout(struct run *run)
     run->operator_actions = 0;
     run->load_ns = 12 * SIM_S;
     run->on_load = on_load;
+    if (run_chance(run, 2)) {  // Some of these are written past the page cache.
+        run->large_bodies_left = 20;
+        world_set_large_buffers(run->world);
+    }
     for (uint64_t left = run_between(run, 1, 3); left > 0; left--) {
         struct sink *sink = topology_sink(&run->topology, NEAR_VHOST, SINK_STREAM);
         struct route *route = choose_direct_route(run, NEAR_VHOST, sink->name, SINK_STREAM);

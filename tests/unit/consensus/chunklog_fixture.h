@@ -13,12 +13,15 @@ static const struct chunklog_id ID = {1024, 1025};
 static struct {
     struct sim_disk *disk;
     struct chunk_store *store;
+    struct chunk_journal *journal;
+    uint32_t journal_bytes;  // Of its files. Small writes share syncs unless it is 0.
+    uint64_t cache_bytes;
     struct chunklog *log;
     const struct chunklog_status *status;
     struct list jobs;
     uint32_t awaited_syncs;
     struct rng rng;
-    uint64_t now, boot;
+    uint64_t now, boot, starts;
     int64_t wall_ms;
     enum chunklog_sync sync;
     bool is_alone;
@@ -100,19 +103,24 @@ static inline void start(bool is_new)
     static const struct chunklog_callbacks callbacks = {fx_opened, fx_advanced, fx_repaired};
     struct disk *disk = sim_disk_base(fx.disk);
     list_init(&fx.jobs);
-    fx.store = chunk_store_create(&(struct chunk_store_config){
-        .disk = disk,
-        .clock = &clock,
-        .write = &exec,
-        .sync = &exec,
-        .awaited_sync = &awaited_exec,
-        .periodic_sync = &exec,
-        .read = &exec,
-        .read_ahead = &exec,
-        .background = &exec,
-        .generation = chunk_boot_begin(disk, span_of(&fx.boot, sizeof(fx.boot)), rng_next(&fx.rng)),
-        .used = chunk_used_read(disk),
-        .open_logs_max = 1});
+    const uint64_t generation = chunk_boot_begin(disk, span_of(&fx.boot, sizeof(fx.boot)), rng_next(&fx.rng));
+    fx.journal = chunk_journal_create(&(struct chunk_journal_config){
+        disk, generation, ++fx.starts << 32, fx.journal_bytes > 0 ? fx.journal_bytes : 1});
+    fx.store = chunk_store_create(&(struct chunk_store_config){.disk = disk,
+                                                               .clock = &clock,
+                                                               .write = &exec,
+                                                               .sync = &exec,
+                                                               .awaited_sync = &awaited_exec,
+                                                               .periodic_sync = &exec,
+                                                               .read = &exec,
+                                                               .read_ahead = &exec,
+                                                               .background = &exec,
+                                                               .journal = fx.journal,
+                                                               .generation = generation,
+                                                               .cache_bytes = fx.cache_bytes,
+                                                               .used = chunk_used_read(disk),
+                                                               .open_logs_max = 1});
+    chunk_store_share_syncs(fx.store, fx.journal_bytes > 0);
     chunk_store_assume_used(fx.store, is_new ? 0 : ID.replica);
     const struct chunklog_options options = {ID, fx.sync, is_new, fx.is_alone};
     fx.log = chunklog_open(fx.store, &options, &callbacks, NULL);
@@ -132,9 +140,15 @@ static inline void set_up(enum chunklog_sync sync, uint64_t seed)
     start(true);
 }
 
-static inline void tear_down(void)
+static inline void stop(void)
 {
     chunk_store_destroy(fx.store);
+    chunk_journal_destroy(fx.journal);
+}
+
+static inline void tear_down(void)
+{
+    stop();
     sim_disk_destroy(fx.disk);
 }
 
@@ -146,7 +160,7 @@ static inline void restart(bool loses_power)
     } else {
         sim_disk_kill(fx.disk);
     }
-    chunk_store_destroy(fx.store);
+    stop();
     start(false);
 }
 

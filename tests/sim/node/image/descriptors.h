@@ -16,6 +16,7 @@ enum { DESCRIPTOR_OF_LOOP = -2 };
 struct open_file {
     struct disk_file *file;  // NULL for a directory.
     char path[120];          // As it was opened.
+    bool is_direct;          // O_DIRECT is set.
 };
 int descriptor_open_file(const struct open_file *f);  // Takes f->file.
 struct open_file *descriptor_file(int fd);            // Any other kind of descriptor is a violation.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The C library's calls on the data directory of a simulated node, as consensus/wal/disk_posix.c makes them.
 // Each may fail first, as the machine decides. Every relative path begins at the data directory.
+#include "node/base/map.h"
 #include "tests/sim/node/image/descriptors.h"
 #include "tests/sim/node/volume.h"
 #include <dirent.h>
@@ -71,11 +72,26 @@ int openat(int dir, const char *name, int flags, ...)
     return rc == RC_OK ? descriptor_open_file(&f) : result_of(rc);
 }
 
+// One file in four refuses direct writes.
+static int set_flags(struct open_file *f, int flags)
+{
+    if (flags == O_DIRECT && hash_bytes(span_str(f->path)) % 4 == 0) {
+        errno = EINVAL;
+        return -1;
+    }
+    f->is_direct = flags == O_DIRECT;
+    return 0;
+}
+
 // Only the descriptors of directories are duplicated.
 int fcntl(int fd, int command, ...)
 {
     if (command == F_SETFL) {
-        return 0;
+        va_list args;
+        va_start(args, command);
+        const int flags = va_arg(args, int);
+        va_end(args);
+        return set_flags(descriptor_file(fd), flags);
     }
     assert(command == F_DUPFD_CLOEXEC && !descriptor_file(fd)->file);
     return descriptor_open_file(descriptor_file(fd));
@@ -119,6 +135,8 @@ ssize_t pwritev(int fd, const struct iovec *iov, int count, off_t offset)
     }
     size_t len = 0;
     for (int i = 0; i < count; i++) {
+        assert(!f->is_direct ||
+               ((uintptr_t)iov[i].iov_base | iov[i].iov_len | (uint64_t)offset) % DISK_DIRECT_ALIGN == 0);
         len += iov[i].iov_len;
     }
     return (ssize_t)len;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
 // A standby's copy of an idle stream has one replica, on another node than the link's, and loses messages.
-#include "consensus/chunklog/chunk_files.h"
+#include "consensus/chunklog/chunk_journal.h"
 #include "tests/sim/sim_disk.h"
 #include "tests/unit/node/standby/sites_fixture.h"
 
@@ -87,6 +87,9 @@ static void harm_copy(enum harm harm)
     } else {
         sim_disk_cut(s.disk, s.path, s.position, false);
     }
+    struct disk *disk = sim_disk_base(s.disk);
+    ck_assert(disk->unlink(disk, CHUNK_ROOT "/" CHUNK_JOURNAL_SECOND) == RC_OK);  // It would undo the harm.
+    ck_assert(disk->sync_dir(disk, CHUNK_ROOT) == RC_OK);
     world_replace_disk(fixture.world, HOLDER, s.disk);
 }
 

@@ -1,0 +1,278 @@
+// SPDX-License-Identifier: Apache-2.0
+// Writing the journal. Two files take turns: while one is written, the segments that the other one covers are
+// synced, and it is then free again. If that takes too long, the journal declines writes.
+//
+// Records overwrite zeros or older records, so that a sync carries no change of the file's size. The older
+// file is always cleared first, because the newer one may revoke some of its records.
+#include "consensus/chunklog/chunk_journal_parts.h"
+#include "node/base/crc32c.h"
+#include "node/base/mem.h"
+#include "node/base/minmax.h"
+#include <stdlib.h>
+
+enum {
+    OVERLAPS_MAX = 3,
+    GROWTH_MAX = 16,
+    // A file grows by `file_bytes` for so many segments. With 4 MiB, reclaiming takes one sync for 64 KiB.
+    GROWTH_SEGMENTS = 64,
+    RECLAIM_SEGMENTS = 16,   // In one job, since its executor has other users.
+    ZEROS_BYTES = 16 << 10,  // Larger writes would make the kernel cache the file in larger pieces.
+    ZEROS_AHEAD_PARTS = 8,   // Of `file_bytes`.
+};
+
+struct chunk_journal *chunk_journal_create(const struct chunk_journal_config *config)
+{
+    assert(config->file_bytes > 0 && config->file_bytes < INT32_MAX / GROWTH_MAX);
+    struct chunk_journal *j = mem_zalloc(sizeof(*j));
+    j->config = *config;
+    map_init_bytes(&j->segments);
+    map_init_bytes(&j->unsynced);
+    return j;
+}
+
+void chunk_journal_destroy(struct chunk_journal *j)
+{
+    if (j->file != NULL) {
+        j->config.disk->close(j->file);
+    }
+    map_deinit(&j->segments);
+    map_deinit(&j->unsynced);
+    free(j);
+}
+
+uint32_t journal_header_crc(const struct journal_header_disk *h)
+{
+    return crc32c(0, h, offsetof(struct journal_header_disk, crc));
+}
+
+uint32_t journal_record_crc(const struct journal_record_disk *r, const uint8_t *bytes)
+{
+    return crc32c(crc32c(0, r, offsetof(struct journal_record_disk, crc)), bytes, r->len);
+}
+
+static uint64_t mark_of(uint64_t sequence, uint32_t position)
+{
+    return sequence << 32 | position;
+}
+
+// ---- the segments that a file covers ----
+
+void journal_segments_add(struct map *segments, const struct journal_segment *segment)
+{
+    map_put_bytes(segments, span_of(segment, sizeof(*segment)), segments);  // Only the keys matter.
+}
+
+enum rc journal_segments_sync(struct disk *disk, struct map *segments, uint32_t *pos, uint32_t count)
+{
+    struct span key;
+    for (uint32_t next = *pos; count > 0 && map_next(segments, &next, NULL, &key) != NULL; count--) {
+        struct journal_segment s;
+        memcpy(&s, key.ptr, sizeof(s));
+        TRY(chunk_file_sync(disk, chunk_file_path(s.id, s.first_index, CHUNK_FILE_SEGMENT)));
+        map_remove_bytes(segments, span_of(&s, sizeof(s)));
+        *pos = next;
+    }
+    return RC_OK;
+}
+
+// ---- files ----
+
+enum rc journal_clear(struct disk *disk, uint64_t sequence)
+{
+    static const struct journal_header_disk empty;
+    struct disk_file *f;
+    enum rc rc = disk->open(disk, journal_path(sequence), DISK_WRITE, &f);
+    if (rc != RC_OK) {
+        return rc == RC_NO_FILE ? RC_OK : rc;
+    }
+    rc = chunk_file_write(disk, f, 0, span_of(&empty, sizeof(empty)));
+    rc = rc == RC_OK ? chunk_file_sync_open(disk, f) : rc;
+    disk->close(f);
+    return rc;
+}
+
+enum rc journal_remove(struct disk *disk, uint64_t older_sequence)
+{
+    for (uint64_t sequence = older_sequence; sequence < older_sequence + JOURNAL_FILES; sequence++) {
+        TRY(journal_clear(disk, sequence));
+        const enum rc rc = disk->unlink(disk, journal_path(sequence));
+        TRY(rc == RC_NO_FILE ? RC_OK : rc);
+    }
+    return RC_OK;
+}
+
+static enum rc write_header(struct chunk_journal *j, struct disk_file *f, uint64_t salt, uint64_t *size_out)
+{
+    struct disk *disk = j->config.disk;
+    struct journal_header_disk h = {.magic = JOURNAL_MAGIC,
+                                    .version = JOURNAL_VERSION,
+                                    .sequence = j->sequence + 1,
+                                    .salt = salt,
+                                    .generation = j->config.generation};
+    h.crc = journal_header_crc(&h);
+    TRY(chunk_file_write(disk, f, 0, span_of(&h, sizeof(h))));
+    TRY(disk->size(f, size_out));
+    return j->sequence >= JOURNAL_FILES ? RC_OK : disk->sync_dir(disk, CHUNK_ROOT);
+}
+
+// The full file is synced here, so that a later sync of the next one covers all earlier marks.
+static enum rc begin_file(struct chunk_journal *j)
+{
+    struct disk *disk = j->config.disk;
+    const uint64_t salt = hash_u64(j->config.rng_seed + j->sequence) | 1;
+    uint64_t size;
+    struct disk_file *next;
+    TRY(disk->open(disk, journal_path(j->sequence + 1), DISK_WRITE | DISK_CREATE, &next));
+    enum rc rc = write_header(j, next, salt, &size);
+    if (rc == RC_OK && j->file != NULL) {
+        rc = chunk_file_sync_open(disk, j->file);
+    }
+    if (rc != RC_OK) {
+        disk->close(next);
+        return rc;
+    }
+    if (j->file != NULL) {
+        disk->close(j->file);
+        map_deinit(&j->unsynced);
+        j->unsynced = j->segments;
+        j->unsynced_pos = 0;
+        j->full_sequence = j->sequence;
+        map_init_bytes(&j->segments);
+        atomic_store_explicit(&j->shared_is_reclaiming, true, memory_order_relaxed);
+    }
+    j->file = next;
+    j->sequence++;
+    j->salt = salt;
+    j->end = sizeof(struct journal_header_disk);
+    j->zeroed = (uint32_t)size;
+    return RC_OK;
+}
+
+enum rc chunk_journal_reclaim(struct chunk_journal *j, bool *is_done)
+{
+    *is_done = false;
+    TRY(journal_segments_sync(j->config.disk, &j->unsynced, &j->unsynced_pos, RECLAIM_SEGMENTS));
+    if (map_count(&j->unsynced) == 0) {
+        TRY(journal_clear(j->config.disk, j->full_sequence));
+        atomic_store_explicit(&j->shared_is_reclaiming, false, memory_order_release);
+        *is_done = true;
+    }
+    return RC_OK;
+}
+
+void chunk_journal_end(struct chunk_journal *j)
+{
+    if (j->file != NULL) {
+        (void)!journal_remove(j->config.disk, j->sequence - 1);  // Otherwise the next start does it.
+    }
+}
+
+// ---- records ----
+
+static enum rc write_zeros_ahead(struct chunk_journal *j)
+{
+    static const uint8_t zeros[ZEROS_BYTES];
+    const uint32_t until = j->end + j->config.file_bytes / ZEROS_AHEAD_PARTS;
+    for (j->zeroed = max_u32(j->zeroed, j->end); j->zeroed < until;) {
+        const uint32_t len = min_u32(ZEROS_BYTES - j->zeroed % ZEROS_BYTES, until - j->zeroed);
+        TRY(chunk_file_write(j->config.disk, j->file, j->zeroed, span_of(zeros, len)));
+        j->zeroed += len;
+    }
+    return RC_OK;
+}
+
+// The record's bytes are in j->record already. After a failure, the next record takes its place.
+static enum rc write_record(struct chunk_journal *j, struct journal_record_disk r)
+{
+    const uint64_t synced = atomic_load_explicit(&j->shared_synced, memory_order_relaxed);
+    const uint32_t bytes = (uint32_t)sizeof(r) + r.len;
+    r.salt = j->salt;
+    r.synced = synced >> 32 == j->sequence ? (uint32_t)synced : 0;
+    r.crc = journal_record_crc(&r, j->record + sizeof(r));
+    memcpy(j->record, &r, sizeof(r));
+    if (j->end + bytes > j->zeroed) {
+        TRY(write_zeros_ahead(j));
+    }
+    TRY(chunk_file_write(j->config.disk, j->file, j->end, span_of(j->record, bytes)));
+    j->end += bytes;
+    atomic_store_explicit(&j->shared_written, mark_of(j->sequence, j->end), memory_order_release);
+    return RC_OK;
+}
+
+static bool is_full(const struct chunk_journal *j)
+{
+    return j->end >=
+           j->config.file_bytes * min_u32(1 + map_count(&j->segments) / GROWTH_SEGMENTS, GROWTH_MAX);
+}
+
+struct chunk_journal_receipt chunk_journal_append(struct chunk_journal *j,
+                                                  const struct chunk_journal_write *write)
+{
+    assert(j->is_recovered);
+    assert(write->first_index != 0);
+    struct chunk_journal_receipt receipt = {0};
+    if (j->file == NULL || is_full(j)) {
+        const bool has_full_file = j->file != NULL;
+        if (atomic_load_explicit(&j->shared_is_reclaiming, memory_order_acquire) || begin_file(j) != RC_OK) {
+            return receipt;
+        }
+        receipt.must_reclaim = has_full_file;
+    }
+    struct journal_record_disk r = {.segment = {write->id, write->first_index}, .position = write->position};
+    for (int i = 0; i < write->count; i++) {
+        assert(r.len + write->iov[i].iov_len <= CHUNK_JOURNAL_WRITE_MAX);
+        memcpy(j->record + sizeof(r) + r.len, write->iov[i].iov_base, write->iov[i].iov_len);
+        r.len += (uint32_t)write->iov[i].iov_len;
+    }
+    if (write_record(j, r) == RC_OK) {
+        journal_segments_add(&j->segments, &r.segment);
+        receipt.mark = mark_of(j->sequence, j->end);
+    }
+    return receipt;
+}
+
+enum rc chunk_journal_sync(struct chunk_journal *j, uint64_t mark, uint64_t *bytes_out)
+{
+    uint64_t synced = atomic_load_explicit(&j->shared_synced, memory_order_relaxed);
+    *bytes_out = 0;
+    if (synced >= mark) {
+        return RC_OK;
+    }
+    const uint64_t written = atomic_load_explicit(&j->shared_written, memory_order_acquire);
+    assert(written >= mark);
+    struct disk *disk = j->config.disk;
+    struct disk_file *f;
+    TRY(disk->open(disk, journal_path(written >> 32), DISK_WRITE, &f));
+    const enum rc rc = chunk_file_sync_open(disk, f);
+    disk->close(f);
+    TRY(rc);
+    if (disk_has_failed(disk)) {
+        return RC_IO;  // Linux reports a failed write-back once, and another sync may have got that report.
+    }
+    *bytes_out = written - max_u64(synced, mark_of(written >> 32, 0));
+    while (synced < written && !atomic_compare_exchange_weak(&j->shared_synced, &synced, written)) {
+    }
+    return RC_OK;
+}
+
+bool chunk_journal_begin_overlap(struct chunk_journal *j)
+{
+    if (atomic_fetch_add_explicit(&j->shared_overlaps, 1, memory_order_relaxed) < OVERLAPS_MAX) {
+        return true;
+    }
+    chunk_journal_end_overlap(j);
+    return false;
+}
+
+void chunk_journal_end_overlap(struct chunk_journal *j)
+{
+    atomic_fetch_sub_explicit(&j->shared_overlaps, 1, memory_order_relaxed);
+}
+
+// A full file takes this record too, so that a recovery never waits for the other one.
+enum rc chunk_journal_revoke(struct chunk_journal *j, struct chunklog_id id)
+{
+    assert(j->file != NULL);
+    TRY(write_record(j, (struct journal_record_disk){.segment.id = id}));
+    return chunk_file_sync_open(j->config.disk, j->file);
+}
