@@ -2,12 +2,13 @@
 // Measures what this machine allows a broker that does nothing but move bytes, and prints messages per
 // second.
 //
-//     bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE | unsynced]
+//     bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE | stream]
 //
 // A client keeps WINDOW messages of SIZE bytes under way over loopback. The leader passes whatever it has
 // read to its followers, writes and syncs it as they do, and sends it back once a majority has it. COPIES is
 // 0 (no disk), 1 or 3. With a WINDOW of 0 the leader only sends its file, as in the replay of a stream. The
-// logs are named after FILE. With "unsynced" they grow and are never synced, as if they were a stream's.
+// logs are named after FILE. With "stream" they grow, as a stream's do. A second thread then writes them past
+// the page cache and syncs them, straight from the memory into which the first one goes on reading.
 //
 // With RATE, the client sends that many messages a second, and the program prints the median and the 99th
 // percentile of their latency in milliseconds.
@@ -16,6 +17,7 @@
 #include <poll.h>
 #include <pthread.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/sendfile.h>
 #include <unistd.h>
 
@@ -30,10 +32,17 @@ enum {
 struct replica {
     int input, log;  // `log` is -1 without a disk.
     off_t offset;
-    bool is_unsynced;
+    bool is_follower;
     int followers[FOLLOWERS];
     int followers_count;
+    uint64_t followed;  // The most that a follower has stored.
     char batch[BATCH_BYTES];
+
+    // Of a stream.
+    char *ring;  // LOG_BYTES long.
+    pthread_mutex_t mutex;
+    pthread_cond_t changed;
+    uint64_t received, stored;  // Under the mutex.
 };
 
 static void connect_pair(int *near, int *far)
@@ -74,11 +83,6 @@ static void send_all(int fd, const void *bytes, size_t len)
 
 static void store(struct replica *r, size_t len)
 {
-    if (r->is_unsynced) {
-        require(pwrite(r->log, r->batch, len, r->offset) == (ssize_t)len, "write");
-        r->offset += (off_t)len;
-        return;
-    }
     const size_t padded = (len + PAGE_BYTES - 1) / PAGE_BYTES * PAGE_BYTES;
     r->offset = r->offset + (off_t)padded > LOG_BYTES ? 0 : r->offset;
     require(pwrite(r->log, r->batch, padded, r->offset) == (ssize_t)padded && fdatasync(r->log) == 0, "sync");
@@ -97,15 +101,15 @@ static void *follow(void *arg)
     return NULL;
 }
 
-static void await_a_follower(const struct replica *r, uint64_t total)
+static void await_a_follower(struct replica *r, uint64_t total)
 {
     struct pollfd polls[FOLLOWERS] = {{r->followers[0], POLLIN, 0}, {r->followers[1], POLLIN, 0}};
-    for (uint64_t highest = 0; highest < total;) {
+    while (r->followed < total) {
         poll(polls, FOLLOWERS, -1);
         for (int i = 0; i < FOLLOWERS; i++) {
             uint64_t stored = 0;
             require(!polls[i].revents || recv(polls[i].fd, &stored, sizeof(stored), MSG_WAITALL) > 0, "recv");
-            highest = stored > highest ? stored : highest;
+            r->followed = stored > r->followed ? stored : r->followed;
         }
     }
 }
@@ -129,6 +133,94 @@ static void *lead(void *arg)
     }
     return NULL;
 }
+
+// ---- a stream ----
+
+static uint64_t smaller(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static void *receive_stream(void *arg)
+{
+    struct replica *r = arg;
+    for (uint64_t received = 0;;) {
+        char *to = r->ring + received % LOG_BYTES;
+        const ssize_t len = recv(r->input, to, smaller(READ_BYTES, LOG_BYTES - received % LOG_BYTES), 0);
+        require(len > 0, "recv");
+        for (int i = 0; i < r->followers_count; i++) {
+            send_all(r->followers[i], to, (size_t)len);
+        }
+        pthread_mutex_lock(&r->mutex);
+        r->received = received += (uint64_t)len;
+        pthread_cond_signal(&r->changed);
+        while (received - r->stored > LOG_BYTES - BATCH_BYTES) {
+            pthread_cond_wait(&r->changed, &r->mutex);
+        }
+        pthread_mutex_unlock(&r->mutex);
+    }
+    return NULL;
+}
+
+// Where direct writes are refused, the pages are dropped after the sync.
+static void append_synced(const struct replica *r, uint64_t from, uint64_t to)
+{
+    const uint64_t first = from / PAGE_BYTES * PAGE_BYTES;
+    const size_t len = (to - first + PAGE_BYTES - 1) / PAGE_BYTES * PAGE_BYTES;
+    require(pwrite(r->log, r->ring + first % LOG_BYTES, len, (off_t)(LOG_BYTES + first)) == (ssize_t)len &&
+                fdatasync(r->log) == 0,
+            "sync");
+    if (!(fcntl(r->log, F_GETFL) & O_DIRECT)) {
+        posix_fadvise(r->log, 0, (off_t)(LOG_BYTES + first), POSIX_FADV_DONTNEED);
+    }
+}
+
+static void *store_stream(void *arg)
+{
+    struct replica *r = arg;
+    for (uint64_t from = 0, to;; from = to) {
+        pthread_mutex_lock(&r->mutex);
+        r->stored = from;
+        pthread_cond_signal(&r->changed);
+        while (r->received == from) {
+            pthread_cond_wait(&r->changed, &r->mutex);
+        }
+        to = smaller(smaller(r->received, from + BATCH_BYTES), (from / LOG_BYTES + 1) * LOG_BYTES);
+        pthread_mutex_unlock(&r->mutex);
+        append_synced(r, from, to);
+        if (r->is_follower) {
+            send_all(r->input, &to, sizeof(to));
+            continue;
+        }
+        if (r->followers_count > 0) {
+            await_a_follower(r, to);
+        }
+        send_all(r->input, r->ring + from % LOG_BYTES, to - from);
+    }
+    return NULL;
+}
+
+static void start_thread(void *(*run)(void *arg), struct replica *r)
+{
+    pthread_t thread;
+    require(pthread_create(&thread, NULL, run, r) == 0, "thread");
+}
+
+static void start_stream(struct replica *r)
+{
+    enum { HUGE_PAGE_BYTES = 2 << 20 };
+    r->ring = aligned_alloc(HUGE_PAGE_BYTES, LOG_BYTES);
+    require(r->ring != NULL && r->log >= 0, "a stream's log");
+    madvise(r->ring, LOG_BYTES, MADV_HUGEPAGE);
+    memset(r->ring, 0, LOG_BYTES);
+    fcntl(r->log, F_SETFL, O_DIRECT);
+    pthread_mutex_init(&r->mutex, NULL);
+    pthread_cond_init(&r->changed, NULL);
+    start_thread(receive_stream, r);
+    start_thread(store_stream, r);
+}
+
+// ---- replaying, and the client ----
 
 static void *replay(void *arg)
 {
@@ -199,32 +291,38 @@ static void print_latencies(int fd, uint64_t size, uint64_t window, uint64_t rat
 
 int main(int argc, char **argv)
 {
-    const bool is_unsynced = argc == 7 && strcmp(argv[6], "unsynced") == 0;
+    const bool is_stream = argc == 7 && strcmp(argv[6], "stream") == 0;
     if (argc != 6 && argc != 7) {
-        fputs("Usage: bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE | unsynced]\n", stderr);
+        fputs("Usage: bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE | stream]\n", stderr);
         return 64;
     }
     const uint64_t copies = strtoull(argv[2], NULL, 10), size = strtoull(argv[3], NULL, 10),
                    window = strtoull(argv[4], NULL, 10);
     static struct replica leader, followers[FOLLOWERS];
-    pthread_t thread;
     leader.log = -1;
-    leader.is_unsynced = is_unsynced;
     if (copies > 0) {
         open_log(&leader, argv[1]);
     }
     for (; copies > 1 && leader.followers_count < FOLLOWERS; leader.followers_count++) {
         struct replica *r = &followers[leader.followers_count];
-        r->is_unsynced = is_unsynced;
+        r->is_follower = true;
         open_log(r, argv[1]);
         connect_pair(&leader.followers[leader.followers_count], &r->input);
-        require(pthread_create(&thread, NULL, follow, r) == 0, "thread");
+        if (is_stream) {
+            start_stream(r);
+        } else {
+            start_thread(follow, r);
+        }
     }
     int client;
     connect_pair(&client, &leader.input);
-    require(pthread_create(&thread, NULL, window > 0 ? lead : replay, &leader) == 0, "thread");
+    if (is_stream) {
+        start_stream(&leader);
+    } else {
+        start_thread(window > 0 ? lead : replay, &leader);
+    }
     const double seconds = strtod(argv[5], NULL);
-    if (argc == 7 && !is_unsynced) {
+    if (argc == 7 && !is_stream) {
         print_latencies(client, size, window, strtoull(argv[6], NULL, 10), seconds);
     } else {
         printf("%.0f\n", run_client(client, window * size, seconds) / (double)size);

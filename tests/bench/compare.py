@@ -101,8 +101,8 @@ def bare_figures(limit: Limit, is_slow: bool, seconds: int) -> list[float]:
     numbers = [limit.copies, limit.size, limit.window, seconds] + ([limit.rate] if limit.rate else [])
     settings = {**os.environ, **shim_settings()} if is_slow else None
     command = [compiled("bare_broker"), str(scratch("bare-log")), *map(str, numbers)]
-    if not limit.is_synced:
-        command.append("unsynced")
+    if limit.is_stream:
+        command.append("stream")
     return [float(word) for word in subprocess.check_output(command, env=settings).split()]
 
 
@@ -124,7 +124,7 @@ def machine_limit(load: Load, is_slow: bool, seconds: int) -> float | None:
         median, p99 = bare_figures(load.limit, False, seconds)
         return median if load.figure == "median" else p99
     rate = bare_rate(load.limit, False, seconds)
-    if is_slow and load.limit.copies > 0 and load.limit.is_synced:
+    if is_slow and load.limit.copies > 0:
         commits_per_s = bare_rate(Limit(load.limit.copies, 1), True, seconds)
         rate = min(rate, load.limit.window * commits_per_s / load.limit.commits)
     return rate if load.is_rate else 1000 / rate

@@ -30,7 +30,7 @@ class Limit:
     round_trips: int = 1  # Of the client, for each step of a pattern.
     commits: int = 1  # So many of the round trips wait for the copies.
     rate: int = 0  # If it is not 0, the bare broker's latency is measured at this many messages a second.
-    is_synced: bool = True
+    is_stream: bool = False
 
 
 @dataclass(frozen=True)
@@ -78,6 +78,7 @@ ON_RAFT = f"{CLASSIC} -qa x-queue-type={NO_TYPE}"
 ENGINE_ENV = {"WARREN_QUEUE_DEFAULT": "warren.default_engine = raft\nmqtt.durable_queue_type = classic"}
 CONFIRMS = "confirmed_per_s"
 MEGABYTE = 1 << 20
+ONLY_WARREN = "(only Warren syncs)"
 # The description of each pattern, and what the bare broker does for a classic and for a quorum queue.
 PATTERNS = {
     "declare-publish": ("a declare before each publish", Limit(0, 1), Limit(0, 1)),
@@ -121,9 +122,12 @@ LOADS = [
     Load("classic-drain-10", "Classic, drained with prefetch 10", f"{CLASSIC} -q 10", limit=Limit(0, 10),
          backlog=200000, on_slow_disk=True),
     Load("classic-transient", "Classic, transient", BUSY, limit=Limit(0, 1000)),
-    Load("stream-over-amqp", "Stream over AMQP", f"-sq {BUSY} -A 100", limit=Limit(3, 1000, is_synced=False)),
-    Load("stream-protocol", "Stream protocol", "", limit=Limit(3, 10000, is_synced=False), scheme=STREAM,
-         on_slow_disk=True),
+    Load("stream-over-amqp", f"Stream over AMQP {ONLY_WARREN}", f"-sq {BUSY} -A 100",
+         limit=Limit(3, 1000, is_stream=True)),
+    Load("stream-protocol", f"Stream protocol {ONLY_WARREN}", "", limit=Limit(3, 10000, is_stream=True),
+         scheme=STREAM, on_slow_disk=True),
+    Load("stream-confirm-each", f"Stream, each confirm awaited {ONLY_WARREN}", "-c 1", CONFIRMS, Limit(3, 1),
+         scheme=STREAM, on_slow_disk=True),
     Load("stream-replay-over-amqp", "Stream replay over AMQP", "-sq -q 1000 -A 100 --offset first",
          limit=Limit(1, 0), backlog=1000000),
     Load("stream-replay-1M", "Stream replay", "--offset first", limit=Limit(1, 0), backlog=1000000,
@@ -154,7 +158,8 @@ LOADS = [
          Limit(3, 1000, rate=5000), on_slow_disk=True),
     Load("quorum-5k-p99", "Quorum at 5,000/s, p99 latency", f"-qq {BUSY} -r 5000", "p99",
          Limit(3, 1000, rate=5000), on_slow_disk=True),
-    Load("stream-10k-p99", "Stream at 10,000/s, p99 latency", "-r 10000", "p99", scheme=STREAM),
+    Load("stream-10k-p99", f"Stream at 10,000/s, p99 latency {ONLY_WARREN}", "-r 10000", "p99",
+         scheme=STREAM),
     *(Load(f"{kind}/{pattern}", f"{kind.title()}, {description}", "", limit=limit,
            pattern=f"{pattern} {kind}", on_slow_disk=True)
       for pattern, (description, *limits) in PATTERNS.items()

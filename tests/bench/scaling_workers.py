@@ -124,7 +124,7 @@ def synced_streams(workers: int) -> Figures:
     load = f"--queues {SYNCED_QUEUES} -x {SYNCED_QUEUES} -y 0 -s 1000 -c 1 -z {SYNCED_SECONDS}"
     with start(3, workers, WARREN_WRAP=f"env LD_PRELOAD={library}") as cluster:
         quorum, streams = (perf(cluster, f"{kind} {load}")
-                           for kind in ("-qq -u quorum", "-sq -u stream -qa x-stream-sync=commit"))
+                           for kind in ("-qq -u quorum", "-sq -u stream"))
     quorum_rate, stream_rate = (result["confirmed"] / result["seconds"] for result in (quorum, streams))
     return {"messages/s of quorum queues": quorum_rate, "messages/s of synced streams": stream_rate,
             "streams against quorum queues": stream_rate / quorum_rate}
