@@ -1,51 +1,18 @@
 """rabbitmq-stream-js-client and pika read what the other wrote while nodes are killed."""
 import contextlib
 import itertools
-import json
-import os
 import signal
-import subprocess
 import threading
 
 import pika
 import pytest
 
 from stream_client import Code
+from stream_js import applications
 from stream_testing import NODES, PATIENCE_S, amqp_read, connect, leader_of, node_at
 from waiting import wait_until
-from warren import top
 
 pytestmark = pytest.mark.long
-
-
-class Application:
-    """tests/lib/stream_js.js in one of its roles."""
-
-    def __init__(self, cluster, role, stream):
-        ports = [str(cluster.port(node, "stream")) for node in NODES]
-        command = ["node", os.path.join(top, "tests/lib/stream_js.js"), role, stream, *ports]
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        self.events = []
-        self.reader = threading.Thread(target=self.collect, daemon=True)
-        self.reader.start()
-
-    def collect(self):
-        for line in self.process.stdout:
-            self.events.append(json.loads(line))
-
-    def having(self, key):
-        return [event for event in self.events if key in event]
-
-    def confirmed(self):
-        return max((event["confirmed"] for event in self.having("confirmed")), default=0)
-
-    def bodies(self):
-        return [event["body"] for event in self.having("body")]
-
-    def stop(self):
-        self.process.stdin.close()
-        assert self.process.wait(PATIENCE_S) == 0
-        self.reader.join()
 
 
 class PikaPublisher(threading.Thread):
@@ -79,16 +46,8 @@ class PikaPublisher(threading.Thread):
 
 @pytest.fixture
 def application(cluster):
-    started = []
-
-    def start(role, stream):
-        started.append(Application(cluster, role, stream))
-        return started[-1]
-
-    yield start
-    for running in started:
-        running.process.kill()
-        running.process.wait()
+    with applications(cluster) as start:
+        yield start
 
 
 @contextlib.contextmanager
