@@ -108,6 +108,7 @@ struct login_wait {
     // Optional. Hears how each check of credentials ends, before the caller does. `refusal` is NULL after a
     // success.
     void (*decided)(struct login_wait *w, struct span name, const char *refusal);
+    bool has_backend_failed;  // Set with each refusal: the credentials could not be checked.
 };
 // Gives up the login, if one is waiting. `done` is not called.
 void login_cancel(struct login_wait *w);

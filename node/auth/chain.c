@@ -74,6 +74,7 @@ static enum login_result refuse(const struct login_attempt *l, enum login_result
     log_warning("connection %s: %s login refused: user '%s' - %s%s", l->text, l->how, escape_name(name).text,
                 why, escape_name(span_str(l->reason)).text);
     login_sources_count(&l->auth->sources, l->protocol, l->address, name, false);
+    l->wait->has_backend_failed = l->step == l->end && l->refusal == AUTH_FAILED;
     if (l->wait->decided) {
         l->wait->decided(l->wait, name, why);
     }

@@ -13,7 +13,7 @@ static const struct http_route *const tables[] = {
     http_node_routes,    http_access_routes,     http_topology_routes,   http_client_routes,
     http_health_routes,  http_definition_routes, http_message_routes,    http_login_routes,
     http_event_routes,   http_sign_in_routes,    http_federation_routes, http_shovel_routes,
-    http_standby_routes, http_command_routes};
+    http_standby_routes, http_command_routes,    http_plan_routes,       http_key_routes};
 
 // ---- Origins ----
 

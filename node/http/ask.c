@@ -46,7 +46,11 @@ static void on_login_checked(void *arg)
     r->user.principal = l->user.principal;
     if (l->result == MGMT_LOGIN_NOT_READY) {
         http_fail(r, 503, "the node is not up yet");
-    } else if (l->result == MGMT_LOGIN_REFUSED) {
+    } else if (l->result == MGMT_LOGIN_UNCHECKED && http_wants_report(r)) {
+        http_fail(r, 503,
+                  "the login could not be checked, because an authentication back end has failed or did not "
+                  "answer in time. The node's log says which");
+    } else if (l->result == MGMT_LOGIN_REFUSED || l->result == MGMT_LOGIN_UNCHECKED) {
         refuse_login(r, "not_authorized", "Not_Authorized");
     } else if (l->result == MGMT_LOGIN_REMOTE) {
         refuse_login(r, "not_authorised", "User can only log in via localhost");

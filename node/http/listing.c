@@ -310,8 +310,9 @@ static bool add_page(const struct http_request *r, json_t *query)
     json_object_update_new(query, json_pack("{s:i, s:i}", "page", 1, "page_size", PAGE_SIZE_DEFAULT));
     const char *name = http_query(r, "name");
     if (name && *name != '\0') {
-        json_object_update_new(
-            query, json_pack("{s:s, s:b}", "name", name, "regex", http_query_is_true(r, "use_regex")));
+        json_object_update_new(query, json_pack("{s:s, s:b, s:b}", "name", name, "regex",
+                                                http_query_is_true(r, "use_regex"), "wide",
+                                                http_query_is_true(r, "wide_search")));
     }
     return copy_number(r, "page", query) && copy_number(r, "page_size", query);
 }
@@ -376,6 +377,53 @@ json_t *listing_sorted_operation(struct http_request *r, const char *verb)
 
 // ---- One object ----
 
+void listing_not_found(struct http_request *r, json_t *answer, const char *noun)
+{
+    const char *name = route_param(r, "name") ? route_param(r, "name") : route_param(r, "user");
+    const char *vhost = route_param(r, "vhost");
+    const bool is_uncertain = json_object_get(answer, "missing_nodes") && http_wants_report(r);
+    struct buf reason = {0};
+    buf_printf(&reason, is_uncertain ? "the nodes that answer have no %s" : "there is no %s", noun);
+    if (name) {
+        buf_printf(&reason, route_param(r, "name") ? " '%s'" : " of the user '%s'", name);
+    }
+    if (vhost) {
+        buf_printf(&reason, " in vhost '%s'", vhost);
+    }
+    if (is_uncertain) {
+        http_fail(r, 503, "%.*s, and %s", SPAN_TEXT(buf_span(&reason)), text_at(answer, "warning"));
+    } else {
+        buf_u8(&reason, '\0');
+        http_not_found_because(r, (const char *)reason.ptr);
+    }
+    buf_deinit(&reason);
+}
+
+static const char *noun_of(const char *verb)
+{
+    static const char *const nouns[][2] = {{"list_queues", "queue"},
+                                           {"list_exchanges", "exchange"},
+                                           {"list_bindings", "such binding"},
+                                           {"list_connections", "connection"},
+                                           {"list_channels", "channel"},
+                                           {"list_vhosts", "vhost"},
+                                           {"list_users", "user"},
+                                           {"list_permissions", "permission"},
+                                           {"list_topic_permissions", "such topic permission"},
+                                           {"list_policies", "policy"},
+                                           {"list_operator_policies", "operator policy"},
+                                           {"list_parameters", "parameter"},
+                                           {"describe_quotas", "quota"},
+                                           {"shovel_status", "shovel"},
+                                           {"standby_status", "standby"}};
+    for (size_t i = 0; i < sizeof(nouns) / sizeof(nouns[0]); i++) {
+        if (strcmp(verb, nouns[i][0]) == 0) {
+            return nouns[i][1];
+        }
+    }
+    return "object";
+}
+
 static void on_found(struct http_request *r, json_t *answer)
 {
     if (http_fail_with(r, answer)) {
@@ -387,7 +435,7 @@ static void on_found(struct http_request *r, json_t *answer)
     if (r->kept) {
         r->next(r);
     } else {
-        http_not_found(r);
+        listing_not_found(r, answer, noun_of(r->route->verb));
     }
 }
 

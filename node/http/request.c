@@ -173,9 +173,27 @@ bool http_refuse_repeated(struct http_request *r, const char *name)
     return false;
 }
 
+bool http_wants_report(const struct http_request *r)
+{
+    const char *value = http_header(r, "X-Warren-Report");
+    return value && strcmp(value, "true") == 0;
+}
+
+void http_not_found_because(struct http_request *r, const char *reason)
+{
+    http_fail_as(r, 404, "Object Not Found", http_wants_report(r) ? reason : "Not Found");
+}
+
 void http_not_found(struct http_request *r)
 {
-    http_fail_as(r, 404, "Object Not Found", "Not Found");
+    struct buf reason = {0};
+    buf_printf(&reason, "the node has nothing at");
+    for (size_t i = 0; i < r->segments_count; i++) {
+        buf_printf(&reason, "%s'%.*s'", i > 0 ? " / " : " ", SPAN_TEXT(r->segments[i]));
+    }
+    buf_u8(&reason, '\0');
+    http_not_found_because(r, (const char *)reason.ptr);
+    buf_deinit(&reason);
 }
 
 bool http_fail_with(struct http_request *r, json_t *answer)
@@ -191,7 +209,7 @@ bool http_fail_with(struct http_request *r, json_t *answer)
             : exit_code == EXIT_UNAVAILABLE || exit_code == EXIT_TEMPFAIL ? "unavailable"
                                                                           : "invalid";
     if (strcmp(cause, "not_found") == 0) {
-        http_not_found(r);
+        http_not_found_because(r, error ? error : "it does not exist");
         return true;
     }
     if (strcmp(cause, "over_quota") == 0) {

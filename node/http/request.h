@@ -101,6 +101,11 @@ void http_fail_as(struct http_request *r, unsigned status, const char *error, co
 void http_fail_too_large(struct http_request *r);
 // Whether the node has this much free memory (node/mgmt/free_memory.h). If not, it answers 413.
 bool http_has_memory(struct http_request *r, uint64_t bytes);
-void http_not_found(struct http_request *r);
+// Whether the client has asked for the node's own words in place of RabbitMQ's answers, by the header
+// X-Warren-Report (docs/reference/http-api.md).
+bool http_wants_report(const struct http_request *r);
+// Answers 404. Only a report has the reason.
+void http_not_found_because(struct http_request *r, const char *reason);
+void http_not_found(struct http_request *r);  // Likewise, with a reason that names the path.
 // If the operation failed, answers with the status for its cause and returns true.
 bool http_fail_with(struct http_request *r, json_t *answer);

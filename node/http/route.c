@@ -133,11 +133,27 @@ void route_add_body(struct http_request *r, json_t *operation)
     r->json = NULL;
 }
 
+// "warnings" has every line, if there are several.
+static json_t *report_of(json_t *answer)
+{
+    json_t *all = json_object_get(answer, "warnings");
+    return json_pack("{s:O*, s:O*, s:O*, s:o}", "message", json_object_get(answer, "message"), "created",
+                     json_object_get(answer, "created"), "removed", json_object_get(answer, "removed"),
+                     "warnings",
+                     all ? json_incref(all) : json_pack("[O*]", json_object_get(answer, "warning")));
+}
+
 void route_changed(struct http_request *r, json_t *answer)
 {
-    if (!http_fail_with(r, answer)) {
-        const bool is_created = json_is_true(json_object_get(answer, "created"));
-        http_respond(r, r->route->status ? r->route->status : is_created ? 201 : 204, NULL, NULL);
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    const bool is_created = json_is_true(json_object_get(answer, "created"));
+    const unsigned status = r->route->status ? r->route->status : is_created ? 201 : 204;
+    if (http_wants_report(r)) {
+        http_respond_json(r, status == 204 ? 200 : status, report_of(answer));
+    } else {
+        http_respond(r, status, NULL, NULL);
     }
 }
 

@@ -44,7 +44,7 @@ extern const struct http_route http_node_routes[], http_access_routes[], http_to
     http_client_routes[], http_health_routes[], http_definition_routes[], http_message_routes[],
     http_login_routes[];
 extern const struct http_route http_event_routes[], http_command_routes[];
-extern const struct http_route http_sign_in_routes[];
+extern const struct http_route http_sign_in_routes[], http_plan_routes[], http_key_routes[];
 extern const struct http_route http_federation_routes[], http_shovel_routes[], http_standby_routes[];
 // The tables of the client protocols, up to a NULL. They are searched after those above.
 extern const struct http_route *const http_protocol_routes[];
@@ -62,7 +62,7 @@ void route_add_body(struct http_request *r, json_t *operation);
 
 // ---- Handlers ----
 
-void route_change(struct http_request *r);  // Answers with the route's status and no body.
+void route_change(struct http_request *r);  // Answers with the route's status, and no body but a report.
 void route_put(struct http_request *r);     // Passes the body on. Answers 201 or 204.
 void route_object(struct http_request *r);  // Answers with the operation's object.
 http_step_fn route_close;  // routes_client.c: closes connections, with the reason from the header X-Reason.
@@ -117,6 +117,8 @@ json_t *listing_sorted_operation(struct http_request *r, const char *verb);
 json_t *listing_objects(struct http_request *r, json_t *answer, const char *where);
 // Names the nodes that did not answer in a header of the response.
 void listing_note_missing(struct http_request *r, json_t *answer);
+// Answers that the listing lacks the request's object, which `noun` describes.
+void listing_not_found(struct http_request *r, json_t *answer, const char *noun);
 // Looks for the object as route_one does, and stores it in r->kept before it calls `next`.
 void listing_find(struct http_request *r, http_step_fn *next);
 // Adds the two lists that RabbitMQ fills only with rates_mode = detailed, and otherwise leaves empty.

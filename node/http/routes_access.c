@@ -253,7 +253,7 @@ static void on_some_rows(struct http_request *r, json_t *answer)
         listing_respond(r, objects);
     } else {
         json_decref(objects);
-        http_not_found(r);
+        listing_not_found(r, answer, "topic permission");
     }
 }
 

@@ -1,18 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for connections, channels and consumers.
 #include "node/http/route.h"
+#include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 
 #define CONSUMERS_OF_CHANNEL "channel_details.name=:name"
 #define CONSUMERS_OF_CONNECTION "channel_details.connection_name=:name"
 #define CHANNELS_OF_CONNECTION "connection_details.name=:name"
 
+// A node that has not answered may have what was to be closed.
+static void on_closed(struct http_request *r, json_t *answer)
+{
+    if (json_object_get(answer, "missing_nodes")) {
+        http_fail(r, 503, "%s, and %s. A connection there may still be open", text_at(answer, "message"),
+                  text_at(answer, "warning"));
+    } else {
+        route_changed(r, answer);
+    }
+}
+
 void route_close(struct http_request *r)
 {
     const char *reason = http_header(r, "X-Reason");
     json_t *operation = route_operation(r);
     operation_add_arg(operation, reason ? reason : "Closed via management plugin");
-    http_ask(r, operation, route_changed);
+    http_ask(r, operation, on_closed);
 }
 
 static void on_consumers(struct http_request *r, json_t *answer)

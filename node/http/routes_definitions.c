@@ -62,41 +62,6 @@ static void import_definitions(struct http_request *r)
     http_ask(r, operation, route_changed);
 }
 
-// With "plans/" before its path, an import or a change of a policy answers with what it would do to queues,
-// and changes nothing. A path is safer than an option, which would be ignored if it were misspelt.
-static void on_planned(struct http_request *r, json_t *answer)
-{
-    if (!http_fail_with(r, answer)) {
-        json_t *plan = json_object_get(answer, "object");
-        listing_respond(r,
-                        json_pack("{s:O*, s:O*, s:O*}", "changes", json_object_get(plan, "changes"), "cuts",
-                                  json_object_get(plan, "cuts"), "risks", json_object_get(plan, "risks")));
-    }
-}
-
-static void plan_put(struct http_request *r)
-{
-    json_t *operation = route_operation(r);
-    if (operation) {
-        route_add_body(r, operation);
-        http_ask(r, operation, on_planned);
-    }
-}
-
-static void plan_delete(struct http_request *r)
-{
-    route_ask(r, on_planned);
-}
-
-static void plan_import(struct http_request *r)
-{
-    json_t *operation = route_operation(r);
-    operation_set(operation, "overwrite", "true");
-    json_object_set_new(operation, "document", r->json);
-    r->json = NULL;
-    http_ask(r, operation, on_planned);
-}
-
 const struct http_route http_definition_routes[] = {
     {"GET", "definitions", export_definitions, .verb = "export_definitions"},
     {"POST", "definitions", import_definitions, "import_definitions", .reads_definitions = true},
@@ -104,11 +69,5 @@ const struct http_route http_definition_routes[] = {
     {"POST", "definitions/:vhost", import_definitions, "import_definitions", .reads_definitions = true},
     {"GET", "all-configuration", export_definitions, .verb = "export_definitions"},
     {"POST", "all-configuration", import_definitions, "import_definitions", .reads_definitions = true},
-    {"PUT", "plans/policies/:vhost/:name", plan_put, "plan_policy", .inputs = "name"},
-    {"DELETE", "plans/policies/:vhost/:name", plan_delete, "plan_policy", .inputs = "name"},
-    {"PUT", "plans/operator-policies/:vhost/:name", plan_put, "plan_operator_policy", .inputs = "name"},
-    {"DELETE", "plans/operator-policies/:vhost/:name", plan_delete, "plan_operator_policy", .inputs = "name"},
-    {"POST", "plans/definitions", plan_import, "plan_import", .reads_definitions = true},
-    {"POST", "plans/definitions/:vhost", plan_import, "plan_import", .reads_definitions = true},
     {0},
 };

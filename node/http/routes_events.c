@@ -83,7 +83,7 @@ static void on_traces(struct http_request *r, json_t *answer)
     if (result) {
         listing_respond(r, result);
     } else {
-        http_not_found(r);
+        listing_not_found(r, answer, "trace");
     }
 }
 

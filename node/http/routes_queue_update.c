@@ -64,8 +64,23 @@ static void on_updated(struct http_request *r, json_t *answer)
     }
 }
 
+static json_t *list_or_empty(json_t *object, const char *key)
+{
+    return json_object_get(object, key) ? json_incref(json_object_get(object, key)) : json_array();
+}
+
+static void on_planned(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        json_t *plan = json_object_get(answer, "object");
+        listing_respond(r, json_pack("{s:[], s:o, s:o, s:o}", "changes", "cuts", list_or_empty(plan, "cuts"),
+                                     "risks", list_or_empty(plan, "risks"), "notes",
+                                     list_or_empty(plan, "summary")));
+    }
+}
+
 // A field that is misspelt or misplaced must not turn a dry run into a change.
-void route_update_queue(struct http_request *r)
+static void update(struct http_request *r, bool is_plan)
 {
     if (json_object_size(r->query) > 0) {
         http_fail(r, 400, "this route takes its options in the body");
@@ -85,5 +100,19 @@ void route_update_queue(struct http_request *r)
     }
     json_object_set_new(operation, "document", r->json);
     r->json = NULL;
-    http_ask(r, operation, on_updated);
+    if (is_plan) {
+        operation_set(operation, "dry-run", "true");
+        json_object_set_new(operation, "is_plan", json_true());
+    }
+    http_ask(r, operation, is_plan ? on_planned : on_updated);
+}
+
+void route_update_queue(struct http_request *r)
+{
+    update(r, false);
+}
+
+void route_plan_queue_update(struct http_request *r)
+{
+    update(r, true);
 }

@@ -4,3 +4,4 @@
 #include "node/http/route.h"
 
 http_step_fn route_update_queue;
+void route_plan_queue_update(struct http_request *r);

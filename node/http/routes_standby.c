@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for standby vhosts.
 #include "node/http/route.h"
+#include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 #include <stdio.h>
@@ -53,6 +54,26 @@ static bool read_body(struct http_request *r)
     return is_valid;
 }
 
+// The plan is in the answer's message, so a dry run must not answer without a body.
+static void on_changed(struct http_request *r, json_t *answer)
+{
+    if (strcmp(text_at(r->json, "dry_run"), "true") != 0) {
+        route_changed(r, answer);
+    } else if (!http_fail_with(r, answer)) {
+        http_respond_json(r, 200,
+                          json_pack("{s:O*, s:O*}", "message", json_object_get(answer, "message"), "messages",
+                                    json_object_get(answer, "removed")));
+    }
+}
+
+static void on_object(struct http_request *r, json_t *answer)
+{
+    if (http_wants_report(r)) {
+        json_object_set(json_object_get(answer, "object"), "message", json_object_get(answer, "message"));
+    }
+    route_object_answered(r, answer);
+}
+
 static void recopy(struct http_request *r)
 {
     json_t *operation = route_operation(r);
@@ -64,7 +85,7 @@ static void recopy(struct http_request *r)
         json_array_append(json_object_get(operation, "args"), json_object_get(options, "queue"));
         json_object_del(options, "queue");
     }
-    http_ask(r, operation, route_changed);
+    http_ask(r, operation, on_changed);
 }
 
 static void on_permission_checked(struct http_request *r, json_t *answer)
@@ -73,11 +94,11 @@ static void on_permission_checked(struct http_request *r, json_t *answer)
         return;
     }
     if (mgmt_has_word("promote_standby recover_standby", r->route->verb)) {
-        route_object(r);
+        route_ask(r, on_object);
     } else if (strcmp(r->route->verb, "recopy_standby") == 0) {
         recopy(r);
     } else {
-        route_change(r);
+        route_ask(r, on_changed);
     }
 }
 
@@ -95,13 +116,14 @@ const struct http_route http_standby_routes[] = {
     {"GET", "standby", route_list, .verb = "standby_status"},
     {"GET", "standby/:vhost", route_one, "standby_status", .where = "vhost"},
     {"PUT", "standby/:vhost", change, "start_standby",
-     .inputs = "--uri --exclude --interval --replace --overwrite --accept_loss"},
+     .inputs = "--uri --exclude --interval --replace --overwrite --accept_loss --dry_run"},
     {"PUT", "standby/:vhost/uri", change, "set_standby_uri", .inputs = "--uri"},
     {"DELETE", "standby/:vhost", route_change, .verb = "stop_standby"},
     {"POST", "standby/:vhost/promote", change, "promote_standby",
      .inputs = "--force --dry_run --accept_incomplete --skip_offsets"},
     {"POST", "standby/:vhost/recover", change, "recover_standby", .inputs = "--uri --dry_run --accept_loss"},
-    {"POST", "standby/:vhost/recopy", change, "recopy_standby", .inputs = "--queue"},
+    {"POST", "standby/:vhost/recopy", change, "recopy_standby", .inputs = "--queue --dry_run"},
+    {"POST", "standby/:name/close", route_change, "close_vhost", .inputs = "name"},
     {0},
 };
 // clang-format on

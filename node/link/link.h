@@ -115,6 +115,9 @@ struct link_kind {
     void (*describe)(const struct link_name *id, const json_t *definition, const struct link *l, json_t *row);
 };
 
+// `type` is "string", "number", "boolean" or "JSON".
+typedef void link_key_fn(void *ctx, const char *name, const char *type);
+
 // A component of runtime parameters that defines links.
 struct link_component {
     const char *name;
@@ -127,6 +130,8 @@ struct link_component {
                   struct broker_caller user, struct buf *why);
     // The most parameters that the cluster may have; negative for no limit. May be NULL.
     int64_t (*limit)(const struct node_config *settings);
+    // Any thread. Names the keys of a value, with the usual type of each, for a form to suggest.
+    void (*each_key)(link_key_fn *each, void *ctx);
 };
 
 // The tables are in kinds.c. Both functions return NULL behind the last row.

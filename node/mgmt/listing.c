@@ -121,6 +121,7 @@ struct listing_run {
     struct mgmt_query query;
     size_t shown;                                          // The first columns, which the caller asked for.
     size_t name_at, alias_at, sort_at, user_at, vhost_at;  // Positions in a row; SIZE_MAX if unused.
+    size_t wide_at[MGMT_WIDE_FIELDS_MAX];                  // Likewise.
     json_t *missing;                                       // Names of the nodes that did not answer.
     uint32_t waiting;             // The fan-out, and each node that is asked a second time.
     bool sees_all;                // The caller has the monitoring tag.
@@ -254,12 +255,26 @@ static void on_filtered(void *ctx)
     }
 }
 
+// The first of the wide fields in which the pattern matches, or else the alias column.
+static struct span alias_of(struct listing_run *l, json_t *row)
+{
+    for (size_t i = 0; i < MGMT_WIDE_FIELDS_MAX && l->wide_at[i] != SIZE_MAX; i++) {
+        const char *member = l->listing->wide_fields[i].member;
+        json_t *cell = json_array_get(row, l->wide_at[i]);
+        const struct span text = json_bytes(member ? json_object_get(cell, member) : cell);
+        if (text.len > 0 && mgmt_pattern_matches(l->query.pattern, text)) {
+            return text;
+        }
+    }
+    return cell_text(row, l->alias_at);
+}
+
 static bool filter_row(void *ctx)
 {
     struct listing_run *l = ctx;
     json_t *row = json_array_get(l->out.rows, l->filtered++);
     if (row && (!l->listing->worker_rows || is_visible(l, row, l->sees_all)) &&
-        mgmt_query_admits(&l->query, cell_text(row, l->name_at), cell_text(row, l->alias_at))) {
+        mgmt_query_admits(&l->query, cell_text(row, l->name_at), alias_of(l, row))) {
         l->kept[l->kept_count++] =
             (struct sorted_row){row, mgmt_query_key(&l->query, json_array_get(row, l->sort_at)), l->filtered};
     }
@@ -408,6 +423,10 @@ void mgmt_listing_run(struct mgmt_request *r)
     name = l->listing->name_column ? l->listing->name_column : name;
     l->name_at = need_column(l, l->query.name ? name : NULL);
     l->alias_at = need_column(l, l->query.pattern ? l->listing->alias_column : NULL);
+    for (size_t i = 0; i < MGMT_WIDE_FIELDS_MAX; i++) {
+        const bool is_read = l->query.pattern && l->query.is_wide;
+        l->wide_at[i] = need_column(l, is_read ? l->listing->wide_fields[i].column : NULL);
+    }
     l->sort_at = need_column(l, l->query.sort ? l->query.sort : l->query.page > 0 ? name : NULL);
     free(first);
     if (l->listing->worker_rows) {

@@ -19,12 +19,18 @@ struct mgmt_rows {
     struct growth growth;  // Once it is refused, further rows are dropped and the listing fails.
 };
 
+enum { MGMT_WIDE_FIELDS_MAX = 3 };
+
 // Exactly one of `objects` and the three functions is set.
 struct mgmt_listing {
     const char *columns;  // All columns, separated by spaces. A name filter reads "name", or else the first.
     const char *name_column;   // The column that a name filter reads instead, or NULL.
     const char *alias_column;  // A further column in which a pattern may match, or NULL.
-    const char *defaults;      // The columns shown when none is named; NULL means all.
+    // Likewise in a wide query: a column, and the member that counts if it holds objects.
+    struct {
+        const char *column, *member;
+    } wide_fields[MGMT_WIDE_FIELDS_MAX];
+    const char *defaults;  // The columns shown when none is named; NULL means all.
     // Visits objects in slices, with the struct mgmt_rows as its context. It covers the same vhosts as
     // `vhost_rows`, and has no `vhost` function of its own. Its scope is filled in from the request's
     // conditions on the columns "name", "user", "source" and "destination".

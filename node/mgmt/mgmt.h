@@ -160,7 +160,13 @@ struct mgmt_user {
 // Checks a password for a front end, and logs why if it is refused. `done` is called once, possibly before
 // mgmt_login returns. It takes `*user`, which is blank unless the result is MGMT_LOGIN_OK.
 struct client_peer;
-enum mgmt_login { MGMT_LOGIN_OK, MGMT_LOGIN_REFUSED, MGMT_LOGIN_REMOTE, MGMT_LOGIN_NOT_READY };
+enum mgmt_login {
+    MGMT_LOGIN_OK,
+    MGMT_LOGIN_REFUSED,
+    MGMT_LOGIN_UNCHECKED,  // Refused, because a back end has failed.
+    MGMT_LOGIN_REMOTE,
+    MGMT_LOGIN_NOT_READY
+};
 typedef void mgmt_login_fn(void *ctx, enum mgmt_login result, const struct mgmt_user *user);
 void mgmt_login(struct mgmt *c, const struct client_peer *peer, struct span name, struct span password,
                 mgmt_login_fn *done, void *ctx);

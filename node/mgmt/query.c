@@ -14,11 +14,12 @@ bool mgmt_query_init(struct mgmt_query *q, struct mgmt_request *r)
     *q = (struct mgmt_query){0};
     json_t *query = json_object_get(r->request, "query");
     json_int_t page = 0, page_size = PAGE_SIZE_DEFAULT;
-    int is_regex = 0, is_exact = 0, is_reversed = 0;
+    int is_regex = 0, is_exact = 0, is_reversed = 0, is_wide = 0;
     json_error_t error;
-    if (query && json_unpack_ex(query, &error, JSON_STRICT, "{s?s, s?b, s?b, s?s, s?b, s?I, s?I}", "name",
-                                &q->name, "regex", &is_regex, "exact", &is_exact, "sort", &q->sort, "reverse",
-                                &is_reversed, "page", &page, "page_size", &page_size) != 0) {
+    if (query &&
+        json_unpack_ex(query, &error, JSON_STRICT, "{s?s, s?b, s?b, s?s, s?b, s?I, s?I, s?b}", "name",
+                       &q->name, "regex", &is_regex, "exact", &is_exact, "sort", &q->sort, "reverse",
+                       &is_reversed, "page", &page, "page_size", &page_size, "wide", &is_wide) != 0) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "the query is not valid: %s", error.text);
         return false;
     }
@@ -39,6 +40,7 @@ bool mgmt_query_init(struct mgmt_query *q, struct mgmt_request *r)
         return false;
     }
     q->is_reversed = is_reversed;
+    q->is_wide = is_wide;
     q->page = (size_t)page;
     q->page_size = (size_t)page_size;
     q->is_exact = q->name && is_exact;

@@ -6,6 +6,7 @@
 struct mgmt_query {
     const char *name;        // Borrowed from the request; NULL means no filter.
     bool is_exact;           // The name must be equal, not merely match.
+    bool is_wide;            // A pattern may also match in the listing's `wide_fields`.
     struct span exact_name;  // The whole of `name`, which may contain a NUL.
     struct mgmt_pattern *pattern;
     const char *sort;        // A column, or NULL for the listing's own order. Borrowed.

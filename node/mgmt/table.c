@@ -64,6 +64,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_unresponsive_ops) \
     X(mgmt_delete_queue_ops) \
     X(mgmt_purge_ops) \
+    X(mgmt_removal_plan_ops) \
     X(mgmt_pause_ops) \
     X(mgmt_update_queue_ops) \
     X(mgmt_queue_ops) \

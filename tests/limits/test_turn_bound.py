@@ -179,6 +179,10 @@ delete_messages new --all
 pause_queue new
 resume_queue new
 update_queue new --set x-max-length=1000000
+plan_purge new
+plan_queue_deletion new
+plan_vhost_deletion
+plan_connection_close none
 purge_queue new
 reclaim_quorum_memory new
 quorum_status new
@@ -209,8 +213,10 @@ delete_offset q1 reader
 ? list_stream_group_consumers --stream q1 --reference none
 ? activate_stream_consumer --stream q1 --reference none
 add_super_stream super
+plan_super_stream_deletion super
 delete_super_stream super
 clear_retained_messages #
+plan_mqtt_clearing --all
 clear_mqtt_sessions --all
 ? close_all_connections test
 """

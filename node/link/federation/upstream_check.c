@@ -204,11 +204,21 @@ static int64_t sets_limit(const struct node_config *settings)
     return min_u32(settings->shovels.upstream_sets_max, UPSTREAMS_MAX);
 }
 
+static void each_key(link_key_fn *each, void *ctx)
+{
+    for (const struct key *k = keys; k < keys + sizeof(keys) / sizeof(keys[0]); k++) {
+        const bool is_number = k->kind == VALUE_INTEGER || k->kind == VALUE_SECONDS;
+        each(ctx, k->name, is_number ? "number" : k->kind == VALUE_FLAG ? "boolean" : "string");
+    }
+}
+
 const struct link_component federation_upstream_component = {.name = "federation-upstream",
                                                              .plugin = "rabbitmq_federation_common",
                                                              .check = check_upstream,
-                                                             .limit = upstreams_limit};
+                                                             .limit = upstreams_limit,
+                                                             .each_key = each_key};
 const struct link_component federation_upstream_set_component = {.name = "federation-upstream-set",
                                                                  .plugin = "rabbitmq_federation_common",
                                                                  .check = check_set,
-                                                                 .limit = sets_limit};
+                                                                 .limit = sets_limit,
+                                                                 .each_key = each_key};

@@ -58,6 +58,17 @@ static const struct key {
     {"reconnect-delay", .kind = SECONDS},
 };
 
+void shovel_each_key(link_key_fn *each, void *ctx)
+{
+    static const char *const types[] = {
+        [URIS] = "string",   [NAME] = "string",           [ADDRESS] = "string", [CHOICE] = "string",
+        [NUMBER] = "number", [SECONDS] = "number",        [FLAG] = "boolean",   [OBJECT] = "JSON",
+        [ARRAY] = "JSON",    [COUNT_OR_CHOICE] = "number"};
+    for (size_t i = 0; i < sizeof(KEYS) / sizeof(KEYS[0]); i++) {
+        each(ctx, KEYS[i].name, types[KEYS[i].kind]);
+    }
+}
+
 // The texts among the properties of AMQP 0-9-1.
 #define TEXT_PROPERTIES(X)                                                                                   \
     X(content_type, PROPERTY_CONTENT_TYPE)                                                                   \

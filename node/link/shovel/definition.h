@@ -52,3 +52,5 @@ void shovel_definition_deinit(struct shovel_definition *d);
 json_t *shovel_value_of_text(const char *key, const char *text);
 // Copies the properties that `from` has.
 void shovel_overwrite_properties(struct content_properties *to, const struct content_properties *from);
+
+void shovel_each_key(link_key_fn *each, void *ctx);  // As in struct link_component.

@@ -240,5 +240,8 @@ const struct link_kind shovel_kind = {.name = "shovel",
                                       .wake = shovel_wake,
                                       .describe = describe};
 
-const struct link_component shovel_component = {
-    .name = "shovel", .plugin = "rabbitmq_shovel", .check = check, .limit = limit};
+const struct link_component shovel_component = {.name = "shovel",
+                                                .plugin = "rabbitmq_shovel",
+                                                .check = check,
+                                                .limit = limit,
+                                                .each_key = shovel_each_key};

@@ -39,6 +39,7 @@ static void on_answer(struct login_wait *w, enum login_result result, struct pri
     l->done(l->ctx,
             result == LOGIN_OK               ? MGMT_LOGIN_OK
             : result == LOGIN_REFUSED_REMOTE ? MGMT_LOGIN_REMOTE
+            : w->has_backend_failed          ? MGMT_LOGIN_UNCHECKED
                                              : MGMT_LOGIN_REFUSED,
             &user);
     free(l);

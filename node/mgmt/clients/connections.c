@@ -394,6 +394,7 @@ static const struct mgmt_listing connections = {
         "client_properties user_provided_name recv_oct recv_cnt send_oct send_cnt send_pend connected_at "
         "recv_oct_details send_oct_details user_who_performed_action blocked_reason",
     .alias_column = "user_provided_name",
+    .wide_fields = {{.column = "user"}, {"client_properties", "client_id"}, {.column = "container_id"}},
     .defaults = "user peer_host peer_port state",
     .worker_rows = connection_rows};
 static const struct mgmt_listing channels = {

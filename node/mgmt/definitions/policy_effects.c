@@ -122,11 +122,10 @@ static void note_loss(struct search *s, const struct comparison *c, const struct
     if (loss.removes) {
         const struct broker_policy *cause = find_cause(s, c, *change, figures);
         s->effects->messages += loss.messages;
-        json_object_update_new(add_effect(s, s->effects->cuts, change->queue->name, &detail),
-                               json_pack("{s:I, s:o, s:b}", "messages",
-                                         loss.is_counted ? (json_int_t)loss.messages : -1, "policy",
-                                         json_text(cause ? cause->name : ""), "is_operator",
-                                         cause && cause->is_operator));
+        json_t *cut = add_effect(s, s->effects->cuts, change->queue->name, &detail);
+        json_object_update_new(cut, queue_loss_cut(&loss, figures));
+        json_object_update_new(cut, json_pack("{s:o, s:b}", "policy", json_text(cause ? cause->name : ""),
+                                              "is_operator", cause && cause->is_operator));
     } else if (detail.len > 0) {
         add_effect(s, s->effects->risks, change->queue->name, &detail);
     }

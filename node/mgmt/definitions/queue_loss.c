@@ -471,6 +471,33 @@ void queue_loss_put_detail(const struct queue_loss *loss, struct buf *to)
     put_remarks(loss, ". ", to);
 }
 
+json_t *queue_loss_kinds(const uint64_t *figures)
+{
+    static const struct {
+        const char *name;
+        unsigned figure;
+    } kinds[] = {{"ready", STAT_READY},
+                 {"unacknowledged", STAT_UNACKED},
+                 {"delayed", STAT_DELAYED},
+                 {"dead_letters", STAT_DEAD_LETTERS},
+                 {"kept", STAT_KEPT}};
+    json_t *counts = json_object();
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++) {
+        if (figures[kinds[i].figure] > 0) {
+            json_object_set_new(counts, kinds[i].name, json_integer((json_int_t)figures[kinds[i].figure]));
+        }
+    }
+    return counts;
+}
+
+json_t *queue_loss_cut(const struct queue_loss *loss, const uint64_t *figures)
+{
+    const json_int_t messages = (json_int_t)loss->messages;
+    return json_pack("{s:I, s:o*, s:b, s:o*}", "messages", loss->is_counted ? messages : -1, "at_most",
+                     figures ? json_integer(messages) : NULL, "is_exact", loss->is_exact, "holds",
+                     figures ? queue_loss_kinds(figures) : NULL);
+}
+
 void queue_loss_put_sentences(const struct queue_loss *loss, struct buf *to)
 {
     const char *verb = loss->fate == QUEUE_FATE_DEAD_LETTERED ? "dead-letter" : "remove";

@@ -6,6 +6,7 @@
 #pragma once
 #include "node/mgmt/definitions/queue_limits.h"
 #include "node/queue/figures.h"
+#include <jansson.h>
 
 // The figures that queue_loss_of reads.
 #define QUEUE_LOSS_FIGURES                                                                                   \
@@ -54,5 +55,9 @@ bool queue_loss_is_empty(const struct queue_loss *loss);
 
 // Appends the text for a list of queues, such as "3 of its 5 messages are dropped under max-length 2".
 void queue_loss_put_detail(const struct queue_loss *loss, struct buf *to);
+// Gives the fields that a plan has for a loss that `removes`. `figures` are those that it was judged by.
+json_t *queue_loss_cut(const struct queue_loss *loss, const uint64_t *figures);
+// Gives an object with the number of messages of each kind, without the kinds that have none.
+json_t *queue_loss_kinds(const uint64_t *figures);
 // Appends the text about a single queue, such as "The change will remove 3 of the queue's 5 messages."
 void queue_loss_put_sentences(const struct queue_loss *loss, struct buf *to);

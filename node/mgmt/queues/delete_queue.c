@@ -20,7 +20,7 @@ static void on_deleted(void *ctx, const struct broker_result *result)
     }
     snprintf(text, sizeof(text), "Queue was successfully deleted with %llu ready messages%s",
              (unsigned long long)result->messages, others);
-    mgmt_ok(ctx, text);
+    mgmt_ok_removed(ctx, text, result->messages);
 }
 
 static void delete_queue(struct mgmt_request *r)

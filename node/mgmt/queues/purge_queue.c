@@ -38,7 +38,7 @@ static void on_purged(void *ctx, struct queue_session *s, uint64_t token, uint64
     static const char kept[] = "The purged messages are kept, within the limits of the queue's policy. "
                                "'replay --reason purged' brings them back, and "
                                "'delete_messages --reason purged' removes them for good.";
-    mgmt_ok(p->request, p->keeps && count > 0 ? kept : NULL);
+    mgmt_ok_removed(p->request, p->keeps && count > 0 ? kept : NULL, count);
     end_purge(p);
 }
 

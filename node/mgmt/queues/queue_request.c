@@ -48,6 +48,16 @@ bool request_refuses_exclusive(struct mgmt_request *r, const struct broker_queue
     return is_refused;
 }
 
+void mgmt_ok_removed(struct mgmt_request *r, const char *message, uint64_t messages)
+{
+    if (request_is_http(r)) {
+        mgmt_answer(r, json_pack("{s:i, s:s*, s:I}", "exit", EXIT_OK, "message", message, "removed",
+                                 (json_int_t)messages));
+    } else {
+        mgmt_ok(r, message);
+    }
+}
+
 void mgmt_queue_done(void *ctx, enum rc rc, const char *text)
 {
     if (rc == RC_OK || rc == RC_EXISTS) {

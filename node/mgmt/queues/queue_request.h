@@ -22,3 +22,5 @@ void mgmt_member_change(struct mgmt *mgmt, const struct broker_queue *q,
 // `done` may run inside the call. For a type without a driver, RC_OK means only that the transfer has begun.
 void mgmt_transfer(struct mgmt *mgmt, const struct queue_target *target, uint32_t leader_node, uint32_t node,
                    queue_done_fn *done, void *ctx);
+// Like mgmt_ok. The report of an HTTP request also has the number of messages.
+void mgmt_ok_removed(struct mgmt_request *r, const char *message, uint64_t messages);

@@ -8,6 +8,7 @@
 #include "node/base/feature.h"
 #include "node/broker/json_table.h"
 #include "node/broker/queue_update.h"
+#include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/definitions/queue_loss.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/listing.h"
@@ -137,9 +138,17 @@ static void add_line(struct update *u, json_t *line)
     json_array_append_new(json_object_get(u->report, "summary"), line);
 }
 
+// The dry run behind the route "plans/" has its loss in "cuts" or "risks", and no outcome.
+static bool is_plan(const struct update *u)
+{
+    return flag_at(u->request->request, "is_plan");
+}
+
 static void succeed(struct update *u)
 {
-    add_line(u, json_string(outcome_of(u)));
+    if (!is_plan(u)) {
+        add_line(u, json_string(outcome_of(u)));
+    }
     json_t *rows = json_array(), *lines = json_object_get(u->report, "summary");
     for (size_t i = 0; i < json_array_size(lines); i++) {
         json_array_append_new(rows, json_pack("[O]", json_array_get(lines, i)));
@@ -245,6 +254,23 @@ static bool report_loss(struct update *u, const struct queue_loss *loss)
     return false;
 }
 
+static void plan_loss(struct update *u, const struct queue_loss *loss, const uint64_t *figures)
+{
+    struct buf detail = {0};
+    queue_loss_put_detail(loss, &detail);
+    if (detail.len == 0 && loss->exposes_dead_letters) {
+        buf_printf(&detail, "its dead letters may be dropped");
+    }
+    if (detail.len > 0) {
+        json_t *effect = loss->removes ? queue_loss_cut(loss, figures) : json_object();
+        json_object_set_new(effect, "vhost", json_text(request_option(u->request, "vhost", "/")));
+        entry_set_name(effect, "name", buf_span(&u->name));
+        json_object_set_new(effect, "detail", json_span(buf_span(&detail)));
+        json_object_set_new(u->report, loss->removes ? "cuts" : "risks", json_pack("[o]", effect));
+    }
+    buf_deinit(&detail);
+}
+
 static void on_counted(void *ctx, struct queue_stats_table *table)
 {
     struct update *u = ctx;
@@ -255,8 +281,12 @@ static void on_counted(void *ctx, struct queue_stats_table *table)
     if (!q) {
         return;
     }
-    struct queue_loss loss = loss_of(u, q, stats.leader_node != 0 ? stats.values : NULL);
-    if (report_loss(u, &loss)) {
+    const uint64_t *figures = stats.leader_node != 0 ? stats.values : NULL;
+    struct queue_loss loss = loss_of(u, q, figures);
+    if (is_plan(u)) {
+        plan_loss(u, &loss, figures);
+    }
+    if (is_plan(u) || report_loss(u, &loss)) {
         carry_out(u, q);
     } else {
         update_free(u);

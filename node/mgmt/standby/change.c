@@ -2,6 +2,7 @@
 // recopy_standby, set_standby_uri and stop_standby. They only change the vhost's record, and the link does
 // the rest.
 #include "node/mgmt/standby/change.h"
+#include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/standby/all_vhosts.h"
 #include "node/mgmt/standby/other_site.h"
 #include "node/standby/uncopied.h"
@@ -48,6 +49,7 @@ struct recopy {
     uint64_t group;                   // 0 for all queues.
     struct copy_positions positions;  // It stays empty, so that all messages are counted.
     struct buf plan;
+    uint64_t messages;  // Those that are deleted.
 };
 
 static void recopy_free(struct recopy *c)
@@ -62,7 +64,7 @@ static void on_recopy_written(void *ctx, const struct broker_result *result)
 {
     struct recopy *c = ctx;
     if (result->rc == RC_OK) {
-        mgmt_ok(c->request, (const char *)c->plan.ptr);
+        mgmt_ok_removed(c->request, (const char *)c->plan.ptr, c->messages);
     } else {
         change_written(c->request, result);
     }
@@ -103,6 +105,7 @@ static void on_copies_counted(void *ctx, struct span queues)
     }
     uint64_t uncounted;
     const unsigned long long messages = other_site_describe_queues(buf_span(&chosen), &lines, &uncounted);
+    c->messages = messages;
     const bool is_dry_run = request_flag(c->request, "dry-run");
     buf_printf(&c->plan,
                "Once the primary has accepted the standby, %s%llu messages are deleted here%s\n%.*s"

@@ -8,7 +8,9 @@
 #include "node/base/minmax.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/mgmt/fields.h"
+#include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
+#include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/standby/all_vhosts.h"
 #include "node/mgmt/standby/change.h"
 #include "node/mgmt/standby/other_site.h"
@@ -31,7 +33,8 @@ struct start {
     uint64_t interval_ms;
     struct buf peer, plan;
     uint32_t queues;
-    bool is_at_stake;  // The vhost holds something, or has had another site.
+    uint64_t messages;  // Those that only this site has.
+    bool is_at_stake;   // The vhost holds something, or has had another site.
     struct other_site site;
     struct copy_positions positions;
     bool do_positions_hold;
@@ -58,12 +61,20 @@ static bool has_had_other_site(const struct start *s)
     return s->record.following.id != 0 || s->record.followed.id != 0 || s->record.status.state != VHOST_OPEN;
 }
 
+// An HTTP client that changes the options of a standby cannot read its URIs, and so may leave them empty.
+static const char *uris_of(const struct start *s)
+{
+    const char *given = request_option(s->request, "uri", "");
+    const bool may_keep = s->record.status.state == VHOST_STANDBY && request_is_http(s->request);
+    return given[0] == '\0' && may_keep ? s->record.following.uris : given;
+}
+
 // ---- the change ----
 
 static void answer_plan(struct start *s, const char *ending)
 {
     buf_printf(&s->plan, "%s%c", ending, '\0');
-    mgmt_ok(s->request, (const char *)s->plan.ptr);
+    mgmt_ok_removed(s->request, (const char *)s->plan.ptr, s->messages);
 }
 
 static void on_started(void *ctx, const struct broker_result *result)
@@ -102,7 +113,7 @@ static void carry_out(struct start *s)
         record->status.skip_offsets = 0;
         record->status.notes = "";
     }
-    o->uris = standby_field(request_option(r, "uri", ""));
+    o->uris = standby_field(uris_of(s));
     o->exclude = standby_field(request_option(r, "exclude", ""));
     o->interval_ms = (uint32_t)s->interval_ms;
     o->replaces = request_flag(r, "replace");
@@ -125,6 +136,7 @@ static void on_counted(void *ctx, struct span queues)
     struct buf lines = {0}, text = {0};
     uint64_t uncounted;
     const uint64_t messages = other_site_describe_queues(queues, &lines, &uncounted);
+    s->messages = messages;
     struct balance balance = {0};
     balance_add_loss(&balance, (struct balance_loss){BALANCE_DROPPED, messages, accepted, NULL},
                      s->do_positions_hold ? "they were not copied to the other site"
@@ -268,7 +280,7 @@ static bool check_options(struct start *s, struct buf *why)
         buf_printf(why, "the pattern of excluded queues has more than %d bytes", EXCLUSION_BYTES_MAX);
     }
     return why->len == 0 && pattern_check(exclude, why) &&
-           other_site_check_uris(r->mgmt, request_option(r, "uri", ""), &s->peer, why);
+           other_site_check_uris(r->mgmt, uris_of(s), &s->peer, why);
 }
 
 // Returns false after answering.

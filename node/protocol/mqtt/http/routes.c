@@ -93,6 +93,8 @@ const struct http_route mqtt_http_routes[] = {
      .inputs = "--prefix --offline_for --limit --after"},
     {"DELETE", "mqtt/sessions/:vhost", clear_sessions, "clear_mqtt_sessions",
      .inputs = "--prefix --offline_for --all"},
+    {"DELETE", "plans/mqtt/sessions/:vhost", clear_sessions, "plan_mqtt_clearing",
+     .inputs = "--prefix --offline_for --all"},
     {0},
 };
 // clang-format on

@@ -6,6 +6,7 @@
 #include "node/base/units.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/messages/message_filter.h"
+#include "node/mgmt/queues/removal_plan.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/protocol/mqtt/verbs/page.h"
 
@@ -228,22 +229,31 @@ static void start_round(struct clearing *c)
     slice_start("clearing MQTT sessions", search_one, end_part, c);
 }
 
-static void clear_sessions(struct mgmt_request *r)
+// Returns false after answering the request.
+static bool choose_to_clear(struct choice *choice, struct mgmt_request *r)
 {
-    struct choice choice;
-    if (!choice_init(&choice, r)) {
-        return;
+    if (!choice_init(choice, r)) {
+        return false;
     }
-    const char *client_id = request_arg(r, 0);
-    const bool has_conditions = request_option(r, "prefix", NULL) || choice.offline_s > 0;
-    if ((client_id != NULL) + has_conditions + request_flag(r, "all") != 1 ||
-        (request_option(r, "prefix", NULL) && choice.prefix.len == 0)) {
+    const bool has_conditions = request_option(r, "prefix", NULL) || choice->offline_s > 0;
+    if ((request_arg(r, 0) != NULL) + has_conditions + request_flag(r, "all") != 1 ||
+        (request_option(r, "prefix", NULL) && choice->prefix.len == 0)) {
         mgmt_fail(
             r, RC_INVALID, EXIT_USAGE,
             "Error (argument validation): name one client id, or choose sessions by a prefix or their time "
             "offline, or else say all");
+        return false;
+    }
+    return true;
+}
+
+static void clear_sessions(struct mgmt_request *r)
+{
+    struct choice choice;
+    if (!choose_to_clear(&choice, r)) {
         return;
     }
+    const char *client_id = request_arg(r, 0);
     struct clearing *c = mem_alloc(sizeof(*c));
     *c = (struct clearing){.request = r, .choice = choice};
     if (client_id) {
@@ -251,6 +261,54 @@ static void clear_sessions(struct mgmt_request *r)
     } else {
         mqtt_store_open(choice.service, choice.vhost, MQTT_SESSIONS, &c->choice.records);
         start_round(c);
+    }
+}
+
+// ---- plan_mqtt_clearing ----
+
+struct planning {
+    struct mgmt_request *request;
+    struct choice choice;
+    struct removal_plan *plan;
+};
+
+static void plan_queues(struct planning *p, struct span client_id)
+{
+    struct broker_vhost *v = broker_vhost_find(p->request->mgmt->broker, p->choice.vhost);
+    for (uint8_t qos = 0; v && qos < 2; qos++) {
+        const struct mqtt_name name = mqtt_session_queue_name(client_id, qos);
+        removal_plan_add(p->plan, broker_queue_find(v, span_str(name.text)));
+    }
+}
+
+static bool plan_one(void *ctx)
+{
+    struct planning *p = ctx;
+    struct mqtt_session_record r;
+    const struct mqtt_record *stored = map_cursor_next(&p->choice.records);
+    const char *only = request_arg(p->request, 0);
+    if (read_session(stored, &r) && is_chosen(&p->choice, &r) &&
+        (!only || span_equal(r.client_id, span_str(only)))) {
+        plan_queues(p, r.client_id);
+    }
+    return stored != NULL;
+}
+
+static void answer_planned(void *ctx)
+{
+    struct planning *p = ctx;
+    removal_plan_answer(p->plan);
+    free(p);
+}
+
+static void plan_clearing(struct mgmt_request *r)
+{
+    struct choice choice;
+    if (choose_to_clear(&choice, r)) {
+        struct planning *p = mem_alloc(sizeof(*p));
+        *p = (struct planning){r, choice, removal_plan_create(r, REMOVAL_DELETION)};
+        mqtt_store_open(choice.service, choice.vhost, MQTT_SESSIONS, &p->choice.records);
+        slice_start("planning to clear MQTT sessions", plan_one, answer_planned, p);
     }
 }
 
@@ -273,5 +331,9 @@ static const struct mgmt_op ops[] = {
          "all. Their clients are disconnected, their queues are deleted, and their wills are dropped.",
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL,
      .timeout_s = 600},
+    {.name = "plan_mqtt_clearing",
+     .run = plan_clearing,
+     .usage = "[CLIENT_ID] [--prefix TEXT] [--offline-for SECONDS] [--all]",
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
 };
 MGMT_SUBJECT(mgmt_mqtt_session_ops, "MQTT", ops);

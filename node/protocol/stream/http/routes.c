@@ -2,6 +2,7 @@
 // The routes below /api/stream, except for the handlers of super streams.
 #include "node/protocol/stream/http/routes.h"
 #include "node/mgmt/json.h"
+#include "node/protocol/stream/arguments.h"
 
 // ---- What a path names must exist ----
 
@@ -13,7 +14,7 @@ static void on_required(struct http_request *r, json_t *answer)
     if (json_array_size(json_object_get(answer, "rows")) > 0) {
         r->next(r);
     } else {
-        http_not_found(r);
+        listing_not_found(r, answer, "object");
     }
 }
 
@@ -59,6 +60,21 @@ static void of_stream(struct http_request *r)
 static void delete_super_stream(struct http_request *r)
 {
     require_name(r, listing_operation(r, "list_super_streams"), (const char *[]){"name", NULL}, route_change);
+}
+
+static void plan_deletion(struct http_request *r)
+{
+    require_name(r, listing_operation(r, "list_super_streams"), (const char *[]){"name", NULL}, route_object);
+}
+
+// The names are those of the queue arguments, whose types the route "keys" has.
+static void get_arguments(struct http_request *r)
+{
+    json_t *names = json_array();
+    for (size_t i = 0; stream_argument_at(i); i++) {
+        json_array_append_new(names, json_string(stream_argument_at(i)));
+    }
+    http_respond_json(r, 200, names);
 }
 
 // ---- Tracking ----
@@ -153,6 +169,9 @@ const struct http_route stream_http_routes[] = {
     {"PUT", "stream/super-streams/:vhost/:name", super_streams_put, "add_super_stream", .inputs = "name"},
     {"DELETE", "stream/super-streams/:vhost/:name", delete_super_stream, "delete_super_stream",
      .inputs = "name"},
+    {"DELETE", "plans/stream/super-streams/:vhost/:name", plan_deletion, "plan_super_stream_deletion",
+     .inputs = "name"},
+    {"GET", "stream/arguments", .run = get_arguments},
 
     // Last, because the routes above also match it for a vhost such as "consumers".
     {"GET", "stream/:vhost/:name/tracking", get_tracking, "list_stream_tracking", .inputs = "name"},

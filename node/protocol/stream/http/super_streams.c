@@ -66,7 +66,7 @@ static void on_partitions(struct http_request *r, json_t *answer)
     if (wanted) {
         listing_respond(r, wanted);
     } else {
-        http_not_found(r);
+        listing_not_found(r, answer, "super stream");
     }
 }
 

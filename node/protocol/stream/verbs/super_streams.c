@@ -6,6 +6,7 @@
 #include "node/broker/super_stream.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
+#include "node/mgmt/queues/removal_plan.h"
 #include "node/mgmt/streams/stream_request.h"
 #include "node/protocol/stream/arguments.h"
 #include "node/protocol/stream/server.h"
@@ -263,6 +264,30 @@ static void verb_delete_super_stream(struct mgmt_request *r)
     }
 }
 
+// Any stream that is bound to the exchange is a partition, whoever has bound it.
+static void verb_plan_deletion(struct mgmt_request *r)
+{
+    struct broker_vhost *v = request_vhost(r);
+    if (!v || !request_require(r, ACCESS_CONFIGURE, "exchange", request_name(r, 0))) {
+        return;
+    }
+    struct buf streams = {0};
+    super_stream_partitions(v, request_name(r, 0), &streams);
+    struct removal_plan *plan = removal_plan_create(r, REMOVAL_DELETION);
+    struct map seen;  // A stream may be bound with several keys.
+    map_init_borrowed(&seen);
+    for (size_t i = 0; i < streams.len / sizeof(struct span); i++) {
+        const struct span name = ((const struct span *)streams.ptr)[i];
+        if (!map_get_bytes(&seen, name)) {
+            map_put_bytes(&seen, name, plan);
+            removal_plan_add(plan, broker_queue_find(v, name));
+        }
+    }
+    map_deinit(&seen);
+    buf_deinit(&streams);
+    removal_plan_answer(plan);
+}
+
 // ---- the listing ----
 
 // A super stream that a client made with AMQP may lack either the exchange's argument or the order.
@@ -327,5 +352,10 @@ static const struct mgmt_op ops[] = {
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA | MGMT_OVER_URL,
      .timeout_s = 60},
+    {.name = "plan_super_stream_deletion",
+     .run = verb_plan_deletion,
+     .usage = "NAME",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
 };
 MGMT_SUBJECT(mgmt_super_stream_ops, "Streams", ops);

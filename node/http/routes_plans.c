@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+// With "plans/" before its path, a change answers with what it would do to queues, and changes nothing
+// (docs/reference/plans.md). A path is safer than an option, which would be ignored if it were misspelt.
+#include "node/http/route.h"
+#include "node/http/routes_queue_update.h"
+#include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/fields.h"
+
+static void plan_put(struct http_request *r)
+{
+    json_t *operation = route_operation(r);
+    if (operation) {
+        route_add_body(r, operation);
+        http_ask(r, operation, route_object_answered);
+    }
+}
+
+// ---- Closing a connection ----
+
+static void plan_close_of_found(struct http_request *r)
+{
+    if (text_at(r->kept, "vhost")[0] == '\0') {  // It has not opened one yet.
+        http_respond_json(r, 200, json_pack("{s:[], s:[], s:[]}", "cuts", "risks", "changes"));
+        return;
+    }
+    json_t *operation = http_operation(r, "plan_connection_close");
+    operation_set(operation, "vhost", text_at(r->kept, "vhost"));
+    operation_add_arg(operation, text_at(r->kept, "pid"));
+    http_ask(r, operation, route_object_answered);
+}
+
+static void plan_close(struct http_request *r)
+{
+    listing_find(r, plan_close_of_found);
+}
+
+// ---- Importing ----
+
+// The finding has its whole entry, which may hold a password, so only the fields that name it are shown.
+static json_t *entry_of_finding(json_t *finding)
+{
+    static const char *const identity[] = {"vhost", "name", "user", "source", "destination"};
+    const bool is_refused = json_object_get(finding, "unsupported") != NULL;
+    const bool is_skipped = json_object_get(finding, "skipped") != NULL;
+    const char *action = is_refused                        ? "fail"
+                         : is_skipped                      ? "skip"
+                         : flag_at(finding, "is_replaced") ? "replace"
+                                                           : "keep";
+    json_t *detail = is_refused || is_skipped
+                         ? json_text(text_at(finding, is_refused ? "unsupported" : "skipped"))
+                         : json_sprintf("it differs in '%s'", text_at(finding, "differs"));
+    json_t *entry = json_pack("{s:s, s:s, s:o}", "section", text_at(finding, "section"), "action", action,
+                              "detail", detail);
+    for (size_t i = 0; i < sizeof(identity) / sizeof(identity[0]); i++) {
+        json_object_set(entry, identity[i], json_object_get(json_object_get(finding, "entry"), identity[i]));
+    }
+    return entry;
+}
+
+static void on_import_planned(struct http_request *r, json_t *answer)
+{
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    json_t *plan = json_object_get(answer, "object"), *findings = json_object_get(plan, "findings");
+    json_t *imports = json_object(), *entries = json_array();
+    for (int s = 0; s < SECTIONS; s++) {
+        const char *key = definitions_sections[s].key;
+        const size_t count = json_array_size(json_object_get(json_object_get(plan, "document"), key));
+        if (count > 0) {
+            json_object_set_new(imports, key, json_integer((json_int_t)count));
+        }
+    }
+    for (size_t i = 0; i < json_array_size(findings); i++) {
+        json_array_append_new(entries, entry_of_finding(json_array_get(findings, i)));
+    }
+    listing_respond(r, json_pack("{s:O, s:O, s:O, s:O, s:o, s:o}", "changes",
+                                 json_object_get(plan, "changes"), "cuts", json_object_get(plan, "cuts"),
+                                 "risks", json_object_get(plan, "risks"), "warnings",
+                                 json_object_get(plan, "warnings"), "imports", imports, "entries", entries));
+}
+
+static void on_import_of_nothing(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        http_fail(r, 400, "this is no definitions file: it has no section such as users, queues or policies");
+    }
+}
+
+static void plan_import(struct http_request *r)
+{
+    bool has_section = false;
+    for (int s = 0; s < SECTIONS; s++) {
+        has_section |= json_object_get(r->json, definitions_sections[s].key) != NULL;
+    }
+    json_t *operation = route_operation(r);
+    operation_set(operation, "overwrite", "true");
+    json_object_set_new(operation, "document", r->json);
+    r->json = NULL;
+    http_ask(r, operation, has_section ? on_import_planned : on_import_of_nothing);
+}
+
+// clang-format off
+const struct http_route http_plan_routes[] = {
+    {"PUT", "plans/policies/:vhost/:name", plan_put, "plan_policy", .inputs = "name"},
+    {"DELETE", "plans/policies/:vhost/:name", route_object, "plan_policy", .inputs = "name"},
+    {"PUT", "plans/operator-policies/:vhost/:name", plan_put, "plan_operator_policy", .inputs = "name"},
+    {"DELETE", "plans/operator-policies/:vhost/:name", route_object, "plan_operator_policy",
+     .inputs = "name"},
+    {"POST", "plans/definitions", plan_import, "plan_import", .reads_definitions = true},
+    {"POST", "plans/definitions/:vhost", plan_import, "plan_import", .reads_definitions = true},
+    {"POST", "plans/queues/:vhost/:name/update", route_plan_queue_update, "update_queue", .inputs = "name"},
+    {"DELETE", "plans/queues/:vhost/:name/contents", route_object, "plan_purge", .inputs = "name"},
+    {"DELETE", "plans/queues/:vhost/:name", route_object, "plan_queue_deletion", .inputs = "name"},
+    {"DELETE", "plans/vhosts/:vhost", route_object, .verb = "plan_vhost_deletion"},
+    {"DELETE", "plans/connections/:name", plan_close, .verb = "list_connections"},
+    {0},
+};
+// clang-format on
