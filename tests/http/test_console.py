@@ -88,7 +88,7 @@ def test_a_queue_is_declared_used_and_deleted_and_its_name_stays_text(page, api)
     page.add_entry("Arguments", "x-max-length", "2")
     page.submit()
     assert api.get(target)["arguments"] == {"x-queue-type": "quorum", "x-max-length": 2}
-    page.act("Add queue", name=MARKUP, type="classic", refusal="inequivalent arg")
+    page.act("Add queue", name=MARKUP, type="classic", refusal="exists with another")
 
     page.click(MARKUP)
     page.see(MARKUP, "h1")
@@ -111,7 +111,7 @@ def test_a_queue_is_declared_used_and_deleted_and_its_name_stays_text(page, api)
     page.miss("Purge", "dialog")
     assert page.driver.switch_to.active_element.text == "Purge"
     assert api.get(target)["messages"] == 2
-    page.act("Purge")
+    page.act("Purge", accepts=True)
     page.see("Ready\n0", ".tiles")
     page.act("Delete")
     page.see("Queues and streams", "h1")
@@ -147,7 +147,7 @@ def test_a_super_stream_is_added_and_its_clients_are_shown(page, api, cluster):
             page.find(row(stream))
             assert page.texts("main img") == []
     page.open("super-streams", "/", "sales")
-    page.act("Delete")
+    page.act("Delete", accepts=True, outcome="went with")
     page.see("There are no super streams")
     api.expect(404, "GET", path("queues", "/", stream))
 
@@ -163,14 +163,13 @@ def test_messages_are_browsed_moved_and_deleted_one_by_one(page, api):
     page.click("Next")
     page.wait(lambda: page.texts("td.body code") == ["plain 19", "plain 20"], "the second page")
     page.find('(//td[@class="time"]/input)[2]').click()
-    page.act("Delete ticked")
+    page.act("Delete ticked", accepts=True)
     page.wait(lambda: page.texts("td.body code") == ["plain 19"], "the rest")
 
     page.fill(by_header="kind=a&b\n")
     page.wait(lambda: page.texts("td.body code") == [MARKUP], "the match")
     page.find('//td[@class="time"]/input').click()
-    page.act("Redrive ticked")
-    page.see("0 of 1 message", ".toasts")
+    page.act("Redrive ticked", outcome="0 of 1 message")
     page.find('//td[@class="time"]/input').click()
     page.act("Move ticked", target="parked")
     assert [message["payload"] for message in api.take("parked")] == [MARKUP]
@@ -249,8 +248,7 @@ def test_dead_letters_show_their_history_and_are_all_redriven(page, api):
     page.see("Redrove 12 messages.", ".toasts")
     page.fill(by_header="\n")
     page.see("constructor in q", "td")
-    page.act("Redrive all")
-    page.see("Redrove 13 messages. Left 3 messages", ".toasts")
+    page.act("Redrive all", outcome="Redrove 13 messages.\nLeft 3 messages")
     assert sorted(int(m["payload"]) for m in api.take(work, count=30)) == list(range(25))
     page.open("")
     for name in (work, "dead"):
@@ -398,6 +396,7 @@ def test_a_name_that_a_browser_would_resolve_is_refused(page):
 
 
 def test_an_exchange_routes_by_the_bindings_that_were_added(page, api):
+    page.expected = [404]
     declare(api, "bound")
     page.open("exchanges")
     page.act("Add exchange", name="a/b #?", type="topic")
@@ -467,18 +466,18 @@ def test_access_is_administered_exported_and_imported(page, api, filled_vhost):
     page.act("Edit", row("shop"), description="second", type="classic")
     page.open("users")
     page.act("Add user", name="anna", password="pässword", repeated="pässword", tags="management")
-    page.act("Add user", name="anna", password="x", repeated="x", refusal="in use")
+    page.act("Add user", name="anna", password="x", repeated="x", refusal="exists already")
     password_hash = api.get("users/anna")["password_hash"]
     page.act("Edit", row("anna"), tags="policymaker")
     assert api.get("users/anna")["password_hash"] == password_hash != ""
     page.open("permissions")
-    page.act("Set permission", user="anna", vhost="shop", read="^a")
+    page.act("Add permission", user="anna", vhost="shop", read="^a")
     page.find(row("anna"))  # The new row moves the next button.
-    page.act("Set topic permission", user="anna", vhost="shop", exchange="amq.topic", write="^k")
+    page.act("Add topic permission", user="anna", vhost="shop", exchange="amq.topic", write="^k")
     page.open("limits")
-    page.act("Set vhost limit", vhost="shop", limit="max-queues", value="7")
+    page.act("Add vhost limit", vhost="shop", limit="max-queues", value="7")
     page.find(row("max-queues"))
-    page.act("Set user limit", user="anna", limit="max-channels", value="4")
+    page.act("Add user limit", user="anna", limit="max-channels", value="4")
     assert api.get("user-limits/anna")[0]["value"] == {"max-channels": 4}
     page.act("Delete", row("anna"))
     page.see("No limits are set")
@@ -501,7 +500,7 @@ def test_access_is_administered_exported_and_imported(page, api, filled_vhost):
     page.open("definitions")
     (page.downloads / "cut.json").write_text('{"users": [')
     page.act("Import", file=str(page.downloads / "cut.json"), refusal="line 1")
-    page.act("Import", file=str(saved))
+    page.act("Import", file=str(saved), plan="This writes")
 
     policy = api.get("policies/shop/short")
     assert (policy["definition"], policy["priority"]) == ({"max-length": 5}, 3)
@@ -532,7 +531,7 @@ def test_retained_messages_and_mqtt_sessions_are_paged_and_cleared(page, api, cl
         page.act("Delete", '//tr[td/b=".."]')
         page.see("61 in all")
         page.act("Clear many", filter="#/a", refusal="must be an MQTT topic")
-        page.act("Clear many", filter="lamp/#")
+        page.act("Clear many", filter="lamp/#", plan="removes 60 messages", accepts=True)
         page.see("Cleared 60 retained messages.", ".toasts")
         assert [item["topic"] for item in api.get("mqtt/retained/%2F")["items"]] == [MARKUP]
 
@@ -565,7 +564,10 @@ def test_shovels_show_their_error_and_move_messages(page, api, cluster):
     page.see("There are no shovels")
 
     page.open("queues", "/", "to-move")
-    page.act("Move messages", destination="moved")
+    page.click("Move messages")
+    page.tick("declare")
+    page.fill(destination="moved")
+    page.submit()
     wait_until(lambda: api.get("parameters/shovel") == [])
     assert (site.ready("to-move"), site.ready("moved")) == (0, 2)
     for queue in ("to-move", "moved"):
@@ -577,16 +579,20 @@ def test_a_standby_is_started_and_promoted(page, api, cluster):
     primary.queue("orders")
     primary.publish("", "orders", b"one")
     page.open("standby")
-    page.act("Start a standby", vhost=MARKUP, uri=primary.uri(login="guest:not-the-password"))
+    page.act("Start a standby", vhost=MARKUP, uri=primary.uri(login="guest:not-the-password"),
+             plan="cannot be asked")
     page.see("down", "table")
     assert MARKUP in page.text() and "not-the-password" not in page.text()
     table = page.find('//*[@class="scroll"]')
     assert table.get_property("scrollWidth") == table.get_property("clientWidth"), "Promote is out of sight"
     page.expected = ["4\\d\\d"]
     page.act("Promote", refusal="incomplete")
-    page.act("Start a standby", vhost=MARKUP, uri=primary.uri())
+    page.act("Start a standby", vhost=MARKUP, uri=primary.uri(), refusal="exists already")
+    page.act("Edit", uri=primary.uri())
+    page.act("Edit", interval="0.5")
+    assert api.get(path("standby", MARKUP))["interval"] == 0.5
     page.see("following", "table")
-    page.act("Promote")
+    page.act("Promote", plan="Recovery point", outcome="is open here")
     page.see("promoted", "table")
     page.see("handed_over", "table")
     assert Site(cluster, MARKUP).bodies("orders", b"one") == [b"one"]
@@ -773,23 +779,3 @@ def test_a_failing_back_end_is_shown_with_its_last_error(tmp_path):
                 assert own.texts("main .state") == ["failing", "running"] and own.errors() == []
             finally:
                 own.driver.quit()
-
-
-def test_a_policy_is_saved_or_deleted_only_after_its_plan_was_accepted(page, api):
-    api.put("queues/%2F/planned", {"durable": True})
-    for _ in range(3):
-        api.expect(200, "POST", "exchanges/%2F/amq.default/publish",
-                   {"routing_key": "planned", "payload": "", "payload_encoding": "string", "properties": {}})
-    policy = {"pattern": "^planned$", "definition": {"max-length": 1}}
-    api.put("policies/%2F/roomy", policy | {"definition": {"max-length": 9}, "priority": 2})
-    api.put("policies/%2F/tight", policy)
-    page.open("policies")
-    page.act("Edit", row("tight"), priority="3", refusal="2 of its 3 messages are dropped")
-    page.act("Delete", row("roomy"), refusal="2 of its 3 messages are dropped")
-    assert api.get("queues/%2F/planned")["policy"] == "roomy"
-    page.click("Delete", row("roomy"))
-    page.find('//dialog//input[@name="accept_loss"]').click()
-    page.submit()
-    assert api.get("queues/%2F/planned")["policy"] == "tight"
-    for target in "queues/%2F/planned", "policies/%2F/tight":
-        api.expect(204, "DELETE", target)

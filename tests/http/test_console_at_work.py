@@ -46,7 +46,7 @@ def page(browser, api):
     assert browser.texts("main img") == []
     browser.open("definitions")
     browser.driver.get("about:blank")  # It must not poll while the next test's vhost is made.
-    assert browser.errors() == []
+    assert [e for e in browser.errors() if not re.search("/api/quotas/.* 404", e)] == []  # A free name.
     for queue in api.get("queues"):
         api.expect(204, "DELETE", path("queues", queue["vhost"], queue["name"]))
 
@@ -190,6 +190,8 @@ def test_findings_take_one_line_link_to_their_object_and_are_silenced(page, api)
 
     page.find('//button[contains(., " silenced")]').click()
     page.find(f'{finding(MARKUP)}//b[.="silenced"]')
+    page.act("Edit", row("zone_loss"), reason="planned")
+    page.see("planned", "td")
     page.act("Remove", row("zone_loss"))
     # Three lists reload, and each moves the next button.
     page.find(f'{finding("zone")}//b[.="warning"]')
@@ -287,12 +289,12 @@ def test_the_arguments_of_a_queue_are_changed_on_its_page(page, api):
 
 def test_a_quota_is_set_shown_and_deleted(page, api):
     page.open("quotas")
-    page.act("Set user quota", **{"user": MARKUP, "publish-rate-per-node": "2000"})
+    page.act("Add user quota", **{"user": MARKUP, "publish-rate-per-node": "2000"})
     page.see("publish-rate-per-node: 0 of 2,000")
     page.see(MARKUP, "main table")
     api.expect(204, "DELETE", path("quotas", "users", MARKUP))
     page.see("No user has a quota")
-    page.act("Set vhost quota", **{"vhost": "/", "max-messages": "0"})
+    page.act("Add vhost quota", **{"vhost": "/", "max-messages": "0"})
     page.see("blocking, consumers too")
     assert api.get(path("quotas", "vhosts", "/"))["value"] == {"max-messages": 0, "overflow": "block"}
     page.act("Delete")

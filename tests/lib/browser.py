@@ -86,24 +86,55 @@ class Browser:
                 field.clear()
                 field.send_keys(value)
 
+    def tick(self, name):
+        self.find(f'//dialog//input[@name="{name}"]').click()
+
     def add_entry(self, table, key, value):
         within = f'//fieldset[legend="{table}"]'
         self.click("Add entry", within)
         self.find(f'({within}//*[@aria-label="Key"])[last()]').send_keys(key)
         self.find(f'({within}//*[@aria-label="Value"])[last()]').send_keys(value)
 
-    def submit(self, refusal=None):
-        """Confirms the open dialog. After an expected refusal, cancels it."""
+    def settle(self):
+        """Waits until the dialog, if there is one, has nothing under way."""
+        self.wait(lambda: not self.texts("dialog [aria-busy=true]") and "Loading…" not in self.text("dialog"),
+                  "the dialog to settle")
+
+    def confirm(self):
+        """Presses the dialog's main button once, whatever comes of it."""
+        self.settle()
         self.find('//dialog//button[contains(@class, "primary")]').click()
+        self.settle()
+
+    def accept(self):
+        self.find('//dialog//*[@aria-label="Plan"]//input').click()
+
+    def submit(self, refusal=None, plan=None, accepts=False, outcome=None):
+        """Confirms the open dialog. After an expected refusal, cancels it.
+
+        `plan` is a text of the plan that must come first, and `accepts` consents to its loss.
+        `outcome` is a text of a report that stays until it is closed.
+        """
+        self.settle()
+        if plan or accepts:
+            if not self.texts(".consequences"):
+                self.confirm()
+            self.see(plan or "I accept", ".consequences")
+        if accepts:
+            self.accept()
+        self.confirm()
         if refusal:
             self.see(refusal, "dialog [role=alert]")
             self.click("Cancel")
+        if outcome:
+            self.see(outcome, "dialog.report")
+            self.click("Close", "//dialog")
         self.wait(lambda: not self.texts("dialog"), "the dialog to close")
 
-    def act(self, label, within="", refusal=None, **fields):
+    def act(self, label, within="", refusal=None, plan=None, accepts=False, outcome=None, **fields):
         self.click(label, within)
         self.fill(**fields)
-        self.submit(refusal)
+        self.submit(refusal, plan, accepts, outcome)
 
     def log_in(self, user="guest", password="guest"):
         self.wait(lambda: self.texts("nav, form"), "the console or its login page")

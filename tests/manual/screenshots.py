@@ -75,6 +75,13 @@ def take_pictures(page: Browser) -> None:
     page.driver.execute_script("document.querySelector('.search').closest('.card').scrollIntoView()")
     page.find("(//td/button)[7]").click()
     save("console-messages.png")
+    page.open("policies")
+    page.click("Add policy")
+    page.fill(name="short", pattern="^orders$")
+    page.add_entry("Definition", "max-length", "100")
+    page.resize(1366, 860)
+    page.confirm()
+    page.find("//dialog").screenshot(str(TOP / "docs" / "images" / "console-plan.png"))
 
 
 def main() -> None:

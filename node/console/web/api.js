@@ -1,18 +1,23 @@
 // Requests to the HTTP API. The login is kept for this browser tab only.
-import { printJson } from "./exact_json.js";
+import { parseJson, printJson, readJson } from "./exact_json.js";
+import { plainReason } from "./reasons.js";
 import { accessToken, dropTokens, hasTokens, keepTokens, signOutAddress } from "./sign_in.js";
 
 const LOGIN_KEY = "warren.login";
 const END_KEY = "warren.login-end";
 
-/** Sends "change" after every attempted change, and "logout", with a notice, when the login is gone. */
+/**
+ * Sends "change" after every attempted change, "warning" for each warning in its answer, and "logout", with a
+ * notice, when the login is gone.
+ */
 export const events = new EventTarget();
 
 export class ApiError extends Error {
-    /** @param {number} status 0 if the node did not answer. @param {string} message */
-    constructor(status, message) {
-        super(message);
+    /** @param {number} status 0 if the node did not answer. @param {string} reason */
+    constructor(status, reason) {
+        super(plainReason(reason));
         this.status = status;
+        this.reason = reason;
     }
 }
 
@@ -34,7 +39,7 @@ export const exchangeSegment = (name) => name || "amq.default";
 /** @param {Response} response */
 async function reasonOf(response) {
     const body = await response.json().catch(() => ({}));
-    return response.status === 404 ? "It does not exist." : String(body.reason ?? response.statusText);
+    return String(body.reason ?? `the answer has the status ${response.status}, and gives no reason`);
 }
 
 const authorization = async () =>
@@ -70,10 +75,12 @@ export async function request(method, target, { body, signal, login } = {}) {
             "Authorization": login ?? (await authorization()),
             "Content-Type": "application/json",
             "X-Requested-With": "XMLHttpRequest",
+            "X-Warren-Report": "true",
         },
         body: body === undefined || body instanceof Blob ? body : printJson(body),
     }).catch(() => {
-        const outcome = method === "GET" ? "" : " The change may or may not have taken effect.";
+        const isChange = method !== "GET" && !target.startsWith("plans/");
+        const outcome = isChange ? " The change may or may not have taken effect." : "";
         throw new ApiError(0, `The node at ${location.host} did not answer.${outcome}`);
     });
     if (response.ok) {
@@ -91,30 +98,31 @@ export async function request(method, target, { body, signal, login } = {}) {
 }
 
 /**
- * Makes a change, after which every view reloads.
+ * Makes a change, after which every view reloads. Gives the answer, which is empty if it has no body.
  * @param {"PUT" | "POST" | "DELETE"} method
  * @param {string} target
  * @param {unknown} [body]
+ * @param {AbortSignal} [signal] Only for a change that the node stops when its client goes.
  */
-export async function change(method, target, body) {
+export async function change(method, target, body, signal) {
     try {
-        return await request(method, target, { body });
+        const answer = parseJson((await (await request(method, target, { body, signal })).text()) || "{}");
+        for (const detail of answer.warnings ?? (answer.warning ? [answer.warning] : [])) {
+            events.dispatchEvent(new CustomEvent("warning", { detail }));
+        }
+        return answer;
     } finally {
         events.dispatchEvent(new Event("change"));
     }
 }
 
-/** Fails if the object exists, for forms whose PUT would replace it. @param {string} target */
-export async function requireUnused(target) {
-    const found = await request("GET", target).catch((/** @type {ApiError} */ error) => {
+/** Gives the object, or undefined if there is none. @param {string} target @returns {Promise<any>} */
+export const find = (target) =>
+    request("GET", target).then(readJson, (/** @type {ApiError} */ error) => {
         if (error.status !== 404) {
             throw error;
         }
     });
-    if (found) {
-        throw new ApiError(400, "This name is in use. Edit the existing one instead.");
-    }
-}
 
 export const hasLogin = () => hasTokens() || sessionStorage.getItem(LOGIN_KEY) !== null;
 

@@ -8,8 +8,8 @@ const MARKED = new RegExp(`"${MARK}(-?\\d+)"`, "g");
 const TOKEN = /\\.|"|-?\d[\d.eE+-]*/g;
 // The fields of the API whose numbers users choose. The node's own figures stay plain numbers.
 const USERS_FIELDS = new Set([
-    "arguments", "client_properties", "definition", "effective_policy_definition", "offsets", "properties",
-    "value", "writers",
+    "arguments", "client_properties", "definition", "effective_policy_definition", "offset", "offsets",
+    "previous_arguments", "priority", "properties", "value", "writers",
 ]);
 
 /** It counts as the nearest number in arithmetic, and is shown and sent with all its digits. */

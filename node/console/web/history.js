@@ -4,7 +4,7 @@ import { details } from "./format.js";
 import { usePoll } from "./poll.js";
 
 /** @typedef {{label: string, age: number, step: number}} Range Both numbers are seconds. */
-/** @typedef {{x: number, y: number}} Point */
+/** @typedef {{x: number, y: number, from?: number}} Point A rate covers the time from `from` to `x`. */
 /** @typedef {Point & {isPartial: boolean}} Drawn A `y` of NaN is a gap. */
 
 /** Each step is the smallest that the nodes keep for that age. @type {Range[]} */
@@ -35,9 +35,14 @@ function subscribe(notify) {
     return () => changes.removeEventListener("change", notify);
 }
 
+const chosenAge = () => Number(localStorage.getItem(KEY) ?? DEFAULT_AGE);
+
+/** The milliseconds between two points of the chosen range. */
+export const stepMs = () => 1000 * (RANGES.find((range) => range.age >= chosenAge()) ?? RANGES[0]).step;
+
 /** The chosen range, or the longest of `ranges` if that is shorter. */
 export function useRange(ranges = RANGES) {
-    const age = useSyncExternalStore(subscribe, () => Number(localStorage.getItem(KEY) ?? DEFAULT_AGE));
+    const age = useSyncExternalStore(subscribe, chosenAge);
     return ranges.find((range) => range.age >= age) ?? ranges[ranges.length - 1];
 }
 
@@ -80,14 +85,18 @@ export function rates(owner, key, now) {
     const totals = levels(owner, key, now);
     return totals.slice(1).map(({ x, y }, i) => {
         const rate = ((y - totals[i].y) * 1000) / (x - totals[i].x);
-        return { x, y: Math.max(rate, 0) }; // The current total is read a moment before the samples.
+        // The current total is read a moment before the samples.
+        return { x, y: Math.max(rate, 0), from: totals[i].x };
     });
 }
 
 /**
- * Points before `since` may lack a node's part. Those at 0 then say nothing, and become a gap.
+ * Points that begin before `since` may lack a node's part. Those at 0 then say nothing, and become a gap.
  * @param {Point[]} points @param {number} since
  * @returns {Drawn[]}
  */
 export const markPartial = (points, since) =>
-    points.map(({ x, y }) => ({ x, y: x < since && !y ? NaN : y, isPartial: x < since }));
+    points.map(({ x, y, from = x }) => {
+        const isPartial = from < since;
+        return { x, y: isPartial && !y ? NaN : y, isPartial };
+    });

@@ -4,6 +4,7 @@ import { events, request } from "./api.js";
 import { readJson } from "./exact_json.js";
 
 const TIMEOUT_MS = 30 * 1000;
+const LATE_MS = 3 * 1000;
 
 /** When the node gave an answer, by its own clock and to the second. @type {WeakMap<object, number>} */
 export const answerTimes = new WeakMap();
@@ -19,6 +20,7 @@ export const IntervalContext = createContext(5);
  * @typedef {object} Polled
  * @property {Data} [data] The last good answer. It stays while the node is unavailable.
  * @property {import("./api.js").ApiError} [error]
+ * @property {boolean} [isLate] The next answer is overdue.
  * @property {string[]} missing The nodes that did not contribute to it.
  */
 
@@ -46,9 +48,13 @@ export function usePoll(target) {
             }
             const own = current;
             timer = setTimeout(() => own.abort(), TIMEOUT_MS);
+            const noteLate = () => own === current && setState((last) => ({ ...last, isLate: true }));
+            const late = setTimeout(noteLate, LATE_MS);
             const next = await fetchState(target, own.signal);
+            clearTimeout(late);
             if (own === current) {
-                setState((last) => (isPassing(next.error) ? { ...last, error: next.error } : next));
+                const { error } = next;
+                setState((last) => (isPassing(error) ? { ...last, error, isLate: false } : next));
                 clearTimeout(timer);
                 timer = interval > 0 ? setTimeout(load, interval * 1000) : 0;
             }

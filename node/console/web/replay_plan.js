@@ -42,9 +42,7 @@ async function planPart(messages, { vhost, to, acceptsLoss, signal }) {
         const limit = planned < matched ? planned : undefined;
         return { ...part, planned, remark: warning || gone, body: { ...body, bounds, limit } };
     } catch (failure) {
-        const { status, message } = /** @type {import("./api.js").ApiError} */ (failure);
-        const missing = to ? `The queue ${to} does not exist, or this one is gone.` : "The queue is gone.";
-        return { ...part, planned: 0, remark: status === 404 ? missing : message };
+        return { ...part, planned: 0, remark: /** @type {Error} */ (failure).message };
     }
 }
 
@@ -92,9 +90,8 @@ export async function planReplay(messages, choices) {
 }
 
 /**
- * @param {string} vhost @param {Part} part
- * @returns {Promise<{replayed: number, lost?: number, warning?: string}>}
+ * @param {string} vhost @param {Part} part @param {AbortSignal} signal
+ * @returns {Promise<{replayed: number}>}
  */
-export async function replayPart(vhost, { queue, body }) {
-    return (await change("POST", routeOf(vhost, queue), body)).json();
-}
+export const replayPart = (vhost, { queue, body }, signal) =>
+    change("POST", routeOf(vhost, queue), body, signal);

@@ -7,8 +7,8 @@ import { href, useRoute, useVisit } from "./router.js";
 import { ROUTES } from "./routes.js";
 import { hasTag, SessionContext, useSession } from "./session.js";
 import { toggleTheme, useTheme } from "./theme.js";
-import { Toasts } from "./ui/action.jsx";
 import { Heading, Notice } from "./ui/layout.jsx";
+import { Reports } from "./ui/report.jsx";
 
 const INTERVALS = [2, 5, 30, 0];
 
@@ -84,7 +84,13 @@ function Frame({ chooser }) {
                     {chooser}
                     <button onClick={toggleTheme}>{theme === "dark" ? "Light" : "Dark"}</button>
                 </header>
-                <Content>
+                <Content isStale={Boolean(error || me.isLate)}>
+                    {!error && me.isLate && (
+                        <Notice tone="warn">
+                            The node at {location.host} has not answered for some seconds. What you see may be
+                            out of date.
+                        </Notice>
+                    )}
                     {error && <Notice>{error.message} What you see may be out of date.</Notice>}
                     {!error && (missing.length > 0 || !overview.has_majority) && (
                         <Notice tone={overview.has_majority ? "warn" : "bad"}>
@@ -102,13 +108,13 @@ function Frame({ chooser }) {
                     )}
                 </Content>
             </div>
-            <Toasts />
+            <Reports />
         </SessionContext.Provider>
     );
 }
 
-/** @param {{children: React.ReactNode}} props The notices above the page. */
-function Content({ children }) {
+/** @param {{isStale: boolean, children: React.ReactNode}} props The children are notices above the page. */
+function Content({ isStale, children }) {
     const { may, vhost } = useSession();
     const [id, ...names] = useRoute();
     const visit = useVisit();
@@ -130,7 +136,7 @@ function Content({ children }) {
             );
     }
     return (
-        <main ref={main} tabIndex={-1}>
+        <main ref={main} tabIndex={-1} className={isStale ? "stale" : undefined}>
             {children}
             {page}
         </main>

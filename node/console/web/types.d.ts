@@ -21,6 +21,23 @@ interface Named {
     name: string;
 }
 
+interface Effect extends Named {
+    detail: string;
+}
+interface Cut extends Effect {
+    at_most?: number; // Absent if the queue did not answer.
+    is_exact?: boolean;
+    removes?: Counts; // By kind, in a purge or a deletion.
+    holds?: Counts; // By kind, in a change of settings.
+}
+interface Plan {
+    cuts?: Cut[];
+    risks?: Effect[];
+    changes?: Effect[];
+    notes?: string[];
+    warnings?: string[];
+}
+
 interface QueueTotals {
     messages?: number;
     messages_ready?: number;
@@ -430,6 +447,7 @@ interface Standby {
     last_error: string;
     notices: string[];
     exclude: string;
+    interval: number;
 }
 
 interface Shovel extends Named {

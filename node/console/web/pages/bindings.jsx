@@ -1,8 +1,10 @@
 // The bindings to a queue, or to or from an exchange.
-import { change, path } from "../api.js";
+import { change, find, path } from "../api.js";
+import { printJson } from "../exact_json.js";
 import { usePoll } from "../poll.js";
 import { href } from "../router.js";
 import { Action } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Field, Pairs, Select } from "../ui/form.jsx";
 import { Badge, Card, Loaded, pairs } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
@@ -12,43 +14,76 @@ import { Table } from "../ui/table.jsx";
  * @typedef {Named & {side: "queue" | "source" | "destination"}} End
  */
 
+const ARGUMENTS = { "x-match": { type: "string", choices: ["all", "any", "all-with-x", "any-with-x"] } };
+
 /** @param {Pick<Binding, "vhost" | "source" | "destination" | "destination_type">} b */
 const pathOf = (b) => path`bindings/${b.vhost}/e/${b.source}/${b.destination_type[0]}/${b.destination}`;
 
-/** @param {End} props */
-function Bind({ vhost, name, side }) {
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const other = form.text("other");
+/** @typedef {Omit<Binding, "properties_key"> & {properties_key?: string}} Wanted */
+
+/** @param {Wanted} b */
+const routeOf = (b) => printJson([b.routing_key, Object.entries(b.arguments).sort()]);
+
+/** @param {Wanted} b @returns {Promise<Binding[]>} */
+const betweenItsEnds = async (b) => (await find(pathOf(b))) ?? [];
+
+/** @param {Wanted} wanted */
+const read = async (wanted) => (await betweenItsEnds(wanted)).find((b) => routeOf(b) === routeOf(wanted));
+
+/** @param {import("../ui/form.jsx").Form} form */
+const typedRoute = (form) => ({ routing_key: form.text("routing_key"), arguments: form.table("arguments") });
+
+/**
+ * A binding cannot be changed. The new one is added before the old one goes, so no message lacks a route.
+ * @param {import("../ui/form.jsx").Form} form @param {Wanted} binding
+ */
+async function save(form, binding) {
+    const before = await betweenItsEnds(binding);
+    const refusal = new Error("There is such a binding already, so nothing was changed.");
+    if (before.some((b) => routeOf(b) === routeOf({ ...binding, ...typedRoute(form) }))) {
+        throw refusal;
+    }
+    await change("POST", pathOf(binding), typedRoute(form));
+    if (binding.properties_key === undefined) {
+        return "Added the binding.";
+    }
+    const known = new Set(before.map((b) => b.properties_key));
+    if ((await betweenItsEnds(binding)).every((b) => known.has(b.properties_key))) {
+        throw refusal; // The node takes them for equal, so the old one must stay.
+    }
+    await change("DELETE", pathOf(binding) + path`/${binding.properties_key}`).catch((failure) => {
+        throw new Error(`The new binding was added, but the old one is still there: ${failure.message}`);
+    });
+    return "Saved the binding.";
+}
+
+/** Adds a binding, or edits the given one. @param {End & {binding?: Binding}} props */
+function EditBinding({ vhost, name, side, binding }) {
+    /** @param {import("../ui/form.jsx").Form} form @returns {Wanted} */
+    function idOf(form) {
+        const [other, own] = [form.text("other"), side === "queue" ? "queue" : "exchange"];
         const ends =
             side === "source"
                 ? { source: name, destination: other, destination_type: form.text("type") }
-                : {
-                      source: other,
-                      destination: name,
-                      destination_type: side === "queue" ? "queue" : "exchange",
-                  };
-        await change("POST", pathOf({ vhost, ...ends }), {
-            routing_key: form.text("routing_key"),
-            arguments: form.table("arguments"),
-        });
-        return "Added the binding.";
+                : { source: other, destination: name, destination_type: own };
+        return { vhost, ...ends, ...typedRoute(form) };
     }
-    return (
-        <Action
-            label="Add binding"
-            title={`Bind ${side === "source" ? "from" : "to"} ${name}`}
-            verb="Bind"
-            run={run}
-        >
-            {side === "source" && (
+    const fields = (/** @type {Binding | undefined} */ present) => (
+        <>
+            {!present && side === "source" && (
                 <Select label="Destination type" name="type" options={["queue", "exchange"]} />
             )}
-            <Field label={side === "source" ? "Destination" : "From exchange"} name="other" required />
-            <Field label="Routing key" name="routing_key" />
-            <Pairs label="Arguments" name="arguments" known={{ "x-match": "string" }} />
-        </Action>
+            {!present && (
+                <Field label={side === "source" ? "Destination" : "From exchange"} name="other" required />
+            )}
+            <Field label="Routing key" name="routing_key" defaultValue={present?.routing_key} />
+            <Pairs label="Arguments" name="arguments" initial={present?.arguments} known={ARGUMENTS} />
+        </>
     );
+    const title = binding
+        ? `Edit the binding from ${binding.source} to ${binding.destination}`
+        : `Bind ${side === "source" ? "from" : "to"} ${name}`;
+    return <Edit noun="binding" id={binding} {...{ title, idOf, read, fields, save }} />;
 }
 
 /** @param {{binding: Binding}} props */
@@ -96,11 +131,20 @@ export function Bindings(end) {
         },
         { label: "Routing key", cell: (b) => <code>{b.routing_key}</code> },
         { label: "Arguments", cell: (b) => pairs(b.arguments) },
-        { label: "", cell: (b) => b.source && <Unbind binding={b} /> },
+        {
+            label: "",
+            cell: (b) =>
+                b.source && (
+                    <>
+                        <EditBinding {...end} binding={b} />
+                        <Unbind binding={b} />
+                    </>
+                ),
+        },
     ];
     const title = { queue: "Bindings", source: "Routes to", destination: "Receives from" }[side];
     return (
-        <Card title={title} action={<Bind {...end} />}>
+        <Card title={title} action={<EditBinding {...end} />}>
             <Loaded from={polled}>
                 {(rows) => (
                     <Table

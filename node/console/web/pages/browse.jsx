@@ -1,9 +1,9 @@
 // Looks through a queue or a stream without consuming from it, and acts on the messages that it finds.
 import { useState } from "react";
-import { change, path, request } from "../api.js";
+import { change, find, path, request } from "../api.js";
 import { capitalized, count, plural } from "../format.js";
 import { Action } from "../ui/action.jsx";
-import { Check, Field, Select } from "../ui/form.jsx";
+import { Check, checkedName, Field, Select } from "../ui/form.jsx";
 import { Card, Notice } from "../ui/layout.jsx";
 import { hasGroups } from "./message_groups.jsx";
 import { Followed, Results } from "./message_results.jsx";
@@ -28,25 +28,55 @@ const MODES = { oldest: "Browse", newest: "Newest first", follow: "Follow" };
 /** @param {Form} form */
 const lossOf = (form) => form.has("accept_loss") ? { accept_loss: true } : {};
 
-/** @param {{target: string, ids: number[], isLog: boolean, isKept: boolean, onDone: () => void}} props */
-function Changes({ target, ids, isLog, isKept, onDone }) {
+/**
+ * Unless a loss is allowed, the node stops before a target drops anything, and there is nothing to plan.
+ * @param {Form} form @param {string} vhost @param {string} route @param {object} body
+ * @param {AbortSignal} signal
+ * @returns {Promise<Plan>}
+ */
+async function planMove(form, vhost, route, body, signal) {
+    if (!form.has("accept_loss")) {
+        return { cuts: [] };
+    }
+    const options = { body: { ...body, accept_loss: true, dry_run: true }, signal };
+    const { lost, warning } = await (await request("POST", route, options)).json();
+    const effect = { vhost, name: "", detail: warning ?? "" };
+    return lost > 0 ? { cuts: [{ ...effect, at_most: lost }] } : { cuts: [], risks: warning ? [effect] : [] };
+}
+
+const STOPPED = "Stopped. The messages that were moved until then stay in their new queue.";
+
+/**
+ * @param {{queue: Named, target: string, ids: number[], isLog: boolean, isKept: boolean,
+ *     onDone: () => void}} props
+ */
+function Changes({ queue, target, ids, isLog, isKept, onDone }) {
     const filter = { ids: ids.join(",") };
     /** @param {string} verb @param {string} done @param {Record<string, unknown>} [more] */
     async function apply(verb, done, more) {
-        const response = await change("POST", `${target}/${verb}`, { ...filter, ...more });
-        const { removed, warning = "" } = await response.json();
+        const { removed } = await change("POST", `${target}/${verb}`, { ...filter, ...more });
         onDone();
-        const rest =
-            removed < ids.length ? " The others were gone, with a consumer, or had nowhere to go." : "";
-        return `${done} ${removed} of ${plural(ids.length, "message")}.${rest} ${warning}`.trim();
+        const rest = "The others were gone, with a consumer, or had nowhere to go.";
+        return { text: `${done} ${removed} of ${what}.`, details: removed < ids.length ? [rest] : [] };
+    }
+    /** @param {Form} _ @param {AbortSignal} signal @returns {Promise<Plan>} */
+    async function plan(_, signal) {
+        const options = { body: { ...filter, dry_run: true }, signal };
+        const { planned, warning } = await (await request("POST", `${target}/delete`, options)).json();
+        const detail = `${count(planned)} of the ticked ${isKept ? "kept " : ""}messages can be deleted`;
+        const cut = { vhost: queue.vhost, name: queue.name, detail, at_most: planned, is_exact: true };
+        return { cuts: planned > 0 ? [cut] : [], warnings: warning ? [warning] : [] };
     }
     const what = plural(ids.length, "message");
+    const targetOf = (/** @type {Form} */ form) => ({ target: form.text("target") });
     const deletion = (
         <Action
             label="Delete ticked"
             title={`Delete ${what}?`}
             verb="Delete"
             tone="danger"
+            plan={plan}
+            plansAtOnce
             run={() => apply("delete", "Deleted")}
         >
             <p>It cannot be undone.</p>
@@ -66,7 +96,10 @@ function Changes({ target, ids, isLog, isKept, onDone }) {
                 label="Move ticked"
                 title={`Move ${what}`}
                 verb="Move"
-                run={(form) => apply("move", "Moved", { target: form.text("target"), ...lossOf(form) })}
+                plan={(form, signal) =>
+                    planMove(form, queue.vhost, `${target}/move`, { ...filter, ...targetOf(form) }, signal)
+                }
+                run={(form) => apply("move", "Moved", { ...targetOf(form), ...lossOf(form) })}
             >
                 <Field label="To the queue" name="target" required />
                 <AcceptLoss />
@@ -75,6 +108,7 @@ function Changes({ target, ids, isLog, isKept, onDone }) {
                 label="Redrive ticked"
                 title={`Redrive ${what}?`}
                 verb="Redrive"
+                plan={(form, signal) => planMove(form, queue.vhost, `${target}/redrive`, filter, signal)}
                 run={(form) => apply("redrive", "Redrove", lossOf(form))}
             >
                 <p>Each goes back to the queue that dead-lettered it.</p>
@@ -85,20 +119,27 @@ function Changes({ target, ids, isLog, isKept, onDone }) {
     );
 }
 
-/** @param {{target: string, name: string, filter: Filter}} props */
-function RedriveAll({ target, name, filter }) {
+/** @param {{target: string, queue: Named, filter: Filter}} props */
+function RedriveAll({ target, queue: { vhost, name }, filter }) {
+    const routeOf = (/** @type {Form} */ form) =>
+        `${target}/redrive${form.has("only_matches") ? `?${new URLSearchParams(filter)}` : ""}`;
     /** @param {Form} form */
-    async function run(form) {
-        const query = form.has("only_matches") ? `?${new URLSearchParams(filter)}` : "";
-        const body = { trust_headers: form.has("trust_headers"), ...lossOf(form) };
-        const response = await change("POST", `${target}/redrive${query}`, body);
-        const { removed, skipped, warning = "" } = await response.json();
-        const rest =
-            skipped > 0 ? ` Left ${plural(skipped, "message")} with no known queue to go back to.` : "";
-        return `Redrove ${plural(removed, "message")}.${rest} ${warning}`.trim();
+    const bodyOf = (form) => ({ trust_headers: form.has("trust_headers"), ...lossOf(form) });
+    /** @type {import("../ui/action.jsx").ActionProps["run"]} */
+    async function run(form, { signal }) {
+        const { removed, skipped } = await change("POST", routeOf(form), bodyOf(form), signal);
+        const left = `Left ${plural(skipped, "message")} with no known queue to go back to.`;
+        return { text: `Redrove ${plural(removed, "message")}.`, details: skipped > 0 ? [left] : [] };
     }
     return (
-        <Action label="Redrive all" title={`Redrive the dead letters in ${name}?`} verb="Redrive" run={run}>
+        <Action
+            label="Redrive all"
+            title={`Redrive the dead letters in ${name}?`}
+            verb="Redrive"
+            plan={(form, signal) => planMove(form, vhost, routeOf(form), bodyOf(form), signal)}
+            run={run}
+            stopped={STOPPED}
+        >
             <p>
                 Each goes back to the queue that dead-lettered it last. Other messages, and those that a
                 consumer holds, stay here.
@@ -115,26 +156,32 @@ function RedriveAll({ target, name, filter }) {
 
 /** @param {{queue: Queue}} props */
 export function MoveMessages({ queue: { vhost, name, messages_ready: ready } }) {
+    const route = path`queues/${vhost}/${name}/messages/move`;
     /** @param {Form} form */
-    async function run(form) {
+    const bodyOf = (form) => ({ target: form.text("destination"), state: "ready", ...lossOf(form) });
+    const exists = (/** @type {string} */ target) => find(path`queues/${vhost}/${target}?columns=name`);
+    /** @param {Form} form @param {AbortSignal} signal */
+    const plan = async (form, signal) =>
+        (await exists(form.text("destination"))) ? planMove(form, vhost, route, bodyOf(form), signal) : {};
+    /** @type {import("../ui/action.jsx").ActionProps["run"]} */
+    async function run(form, { signal }) {
         const target = form.text("destination");
-        const queue = path`queues/${vhost}/${target}`;
-        const isMissing = await request("GET", `${queue}?columns=name`).then(
-            () => false,
-            (/** @type {import("../api.js").ApiError} */ error) => error.status === 404,
-        );
-        if (isMissing) {
-            await change("PUT", queue, { durable: true });
+        if (!(await exists(target))) {
+            checkedName(target);
+            if (!form.has("declare")) {
+                throw new Error(`There is no queue “${target}”. Correct the name, or have it declared.`);
+            }
+            await change("PUT", path`queues/${vhost}/${target}`, { durable: true });
         }
-        const body = { target, state: "ready", ...lossOf(form) };
-        const response = await change("POST", path`queues/${vhost}/${name}/messages/move`, body);
-        const { removed, warning = "" } = await response.json();
-        return `Moved ${plural(removed, "message")} to ${target}. ${warning}`.trim();
+        const { removed } = await change("POST", route, bodyOf(form), signal);
+        return `Moved ${plural(removed, "message")} to ${target}.`;
     }
+    const title = `Move the messages of ${name}`;
     return (
-        <Action label="Move messages" title={`Move the messages of ${name}`} verb="Move" run={run}>
+        <Action label="Move messages" title={title} verb="Move" plan={plan} run={run} stopped={STOPPED}>
             <p>This moves the ready messages (now {count(ready)}).</p>
-            <Field label="To the queue" name="destination" required hint="It is declared if it is missing." />
+            <Field label="To the queue" name="destination" required />
+            <Check label="Declare it if it is missing" name="declare" />
             <AcceptLoss />
         </Action>
     );
@@ -161,7 +208,8 @@ const choosesKept = (filter) => filter.state === "kept" || "reason" in filter;
  * @param {boolean} props.isLog
  * @param {import("./message_search.jsx").AddressedSearch} props.address
  */
-function Listing({ queue: { vhost, name }, isLog, address }) {
+function Listing({ queue, isLog, address }) {
+    const { vhost, name } = queue;
     const { mode, filter } = address;
     const target = path`queues/${vhost}/${name}/messages`;
     const query = new URLSearchParams(filter);
@@ -177,7 +225,7 @@ function Listing({ queue: { vhost, name }, isLog, address }) {
     const isKept = choosesKept(filter);
     /** @param {StoredMessage[]} ticked @param {() => void} onDone */
     const actions = (ticked, onDone) => (
-        <Changes ids={ticked.map(({ id }) => id)} {...{ target, isLog, isKept, onDone }} />
+        <Changes ids={ticked.map(({ id }) => id)} {...{ queue, target, isLog, isKept, onDone }} />
     );
     return <Results {...{ vhost, name, source, address, actions }} />;
 }
@@ -191,7 +239,7 @@ export function Browse({ queue, isLog = false }) {
     const [typed, setTyped] = useState(/** @type {Filter} */ ({}));
     const what = "the matches of all pages";
     const replay = <Replay label="Replay matches" filter={typed} {...{ what, target, isLog }} />;
-    const redrive = <RedriveAll target={target} name={name} filter={typed} />;
+    const redrive = <RedriveAll target={target} queue={queue} filter={typed} />;
     return (
         <Card title="Browse without consuming" action={isLog || choosesKept(typed) ? replay : redrive}>
             <SearchForm address={address} modes={MODES} onEdit={setTyped}>

@@ -7,7 +7,7 @@ import { href } from "../router.js";
 import { useQueueTypes, useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
 import { Card, Heading, Loaded, Notice, ShortName } from "../ui/layout.jsx";
-import { NodeState } from "./nodes.jsx";
+import { NodeAlarms, NodeState } from "./nodes.jsx";
 import { LinkNotices, linksOf, LinkStates } from "./peer_links.jsx";
 import { SlowNotices } from "./slow_nodes.jsx";
 
@@ -164,11 +164,12 @@ function NodeCard({ node, scale, links }) {
     );
 }
 
-/** @param {{map: ClusterMap, views: ClusterNode[]}} props `views` have each node's links. */
+/** @param {{map: ClusterMap, views: ClusterNode[]}} props `views` have the links and alarms. */
 function MapView({ map: { nodes, zones, unavailable, metadata }, views }) {
     const most = Math.max(1, ...nodes.map((node) => sum(node.replicas)));
     const scale = Math.ceil(most / SQUARES_MAX);
-    const sorted = [...nodes].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+    const sorted = nodes.map((node) => ({ ...views.find((view) => view.name === node.name), ...node }));
+    sorted.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
     return (
         <>
             {!metadata.has_majority && (
@@ -183,6 +184,7 @@ function MapView({ map: { nodes, zones, unavailable, metadata }, views }) {
                     <QueueLinks set={unavailable} />
                 </Notice>
             )}
+            <NodeAlarms nodes={views} />
             <LinkNotices nodes={views} />
             <SlowNotices nodes={views} />
             <div className="node-cards map">
@@ -210,7 +212,7 @@ export function ClusterMapPage() {
     /** @type {import("../poll.js").Polled<ClusterMap>} */
     const map = usePoll("cluster-map");
     /** @type {import("../poll.js").Polled<ClusterNode[]>} */
-    const views = usePoll("nodes?columns=name,peer_links,slowness");
+    const views = usePoll("nodes?columns=name,peer_links,slowness,mem_alarm,disk_free_alarm");
     const rebalance = () => change("POST", "rebalance/queues").then(() => "Rebalanced the leaders.");
     return (
         <>

@@ -1,12 +1,12 @@
-import { change, path } from "../api.js";
-import { bytes, count, duration } from "../format.js";
+import { find, path } from "../api.js";
+import { bytes, count, duration, sum, text } from "../format.js";
 import { CLIENT_RANGES, useSampled } from "../history.js";
 import { usePoll } from "../poll.js";
 import { go, href } from "../router.js";
 import { useSession } from "../session.js";
-import { Action } from "../ui/action.jsx";
 import { ConnectionCharts } from "../ui/chart.jsx";
 import { Badge, Card, Facts, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
+import { DeleteWithQueues } from "../ui/removal.jsx";
 import { PagedTable, rateColumn, Table } from "../ui/table.jsx";
 import { SessionsOfConnection } from "./amqp_sessions.jsx";
 import { CHANNEL_COLUMNS } from "./channels.jsx";
@@ -14,7 +14,10 @@ import { Consumers } from "./consumers.jsx";
 import { ClientsOfConnection } from "./stream_clients.jsx";
 
 const FIELDS = "name,user_provided_name,vhost,user,node,state,protocol,ssl,channels," +
-    "recv_oct_details,send_oct_details";
+    "recv_oct_details,send_oct_details,client_properties.client_id,container_id";
+
+/** @param {Connection} c */
+const clientNameOf = (c) => c.user_provided_name ?? text(c.client_properties?.client_id) ?? c.container_id;
 
 /** @type {import("../ui/table.jsx").Column<Connection>[]} */
 const COLUMNS = [
@@ -24,7 +27,7 @@ const COLUMNS = [
         cell: (c) => (
             <>
                 <a href={href("connections", c.name)}>{c.name}</a>
-                {c.user_provided_name && <div className="muted">{c.user_provided_name}</div>}
+                <div className="muted">{clientNameOf(c)}</div>
             </>
         ),
     },
@@ -56,6 +59,8 @@ export function ConnectionsPage() {
             <PagedTable
                 source="connections"
                 fields={FIELDS}
+                filterLabel="Name, user or client id"
+                isWide
                 columns={COLUMNS}
                 identify={(c) => [c.node, c.name]}
                 empty="No client is connected."
@@ -64,17 +69,46 @@ export function ConnectionsPage() {
     );
 }
 
+/** The auto-delete queues that only this connection consumes. @param {string} target */
+async function findAutoDeleted(target) {
+    /** @type {Consumer[]} */
+    const consumers = (await find(`${target}/consumers`)) ?? [];
+    const sources = consumers.map(({ queue }) => path`queues/${queue.vhost}/${queue.name}`);
+    /** @type {Cut[]} */
+    const cuts = [];
+    for (const source of new Set(sources)) {
+        /** @type {Queue | undefined} */
+        const q = await find(source);
+        if (q?.auto_delete && !q.exclusive && q.consumers === sources.filter((s) => s === source).length) {
+            const removes = {
+                ready: q.messages_ready ?? 0,
+                unacknowledged: q.messages_unacknowledged ?? 0,
+                delayed: q.messages_delayed ?? 0,
+                kept: q.messages_kept ?? 0,
+            };
+            const detail = "it is deleted with its last consumer";
+            cuts.push({ vhost: q.vhost, name: q.name, detail, removes, at_most: sum(removes) });
+        }
+    }
+    return cuts;
+}
+
 /** @param {{target: string}} props */
 function Close({ target }) {
-    async function run() {
-        await change("DELETE", target);
-        go("connections");
-        return "Closed the connection.";
-    }
     return (
-        <Action label="Close connection" title="Close this connection?" tone="danger" run={run}>
-            <p>Its unacknowledged messages are requeued, and its exclusive queues are deleted.</p>
-        </Action>
+        <DeleteWithQueues
+            label="Close connection"
+            done="Closed"
+            what="the connection"
+            target={target}
+            findMore={() => findAutoDeleted(target)}
+            after={() => go("connections")}
+        >
+            <p>
+                Its unacknowledged messages are requeued, and its exclusive queues are deleted. So is an
+                auto-delete queue that has no other consumer.
+            </p>
+        </DeleteWithQueues>
     );
 }
 
@@ -96,7 +130,7 @@ export function ConnectionPage({ names: [name] }) {
     const known = polled.data;
     return (
         <>
-            <Heading title={name} back={["connections", "Connections"]} note={known?.user_provided_name}>
+            <Heading title={name} back={["connections", "Connections"]} note={known && clientNameOf(known)}>
                 {known && (may("administrator") || known.user === user) && <Close target={target} />}
             </Heading>
             <Loaded from={polled}>

@@ -146,8 +146,15 @@ export function Consumers({ rows, ofQueue }) {
 }
 
 export function ConsumersPage() {
-    const { vhost } = useSession();
-    const findings = useAllFindings(true);
+    const { vhost, vhosts } = useSession();
+    const [queue, ...others] = consumerColumns(useAllFindings(true));
+    /** @type {import("../ui/table.jsx").Column<Consumer>} */
+    const itsVhost = {
+        label: "Vhost",
+        sort: "queue.vhost",
+        isHidden: vhost !== "" || vhosts.length < 2,
+        cell: (c) => c.queue.vhost,
+    };
     return (
         <>
             <Heading title="Consumers" />
@@ -157,7 +164,7 @@ export function ConsumersPage() {
                 hasFilter
                 filterLabel="Filter by queue"
                 isDense
-                columns={consumerColumns(findings)}
+                columns={[queue, itsVhost, ...others]}
                 identify={identify}
                 empty="There are no consumers."
             />

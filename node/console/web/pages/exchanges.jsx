@@ -9,8 +9,9 @@ import { Check, Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
 import { Badge, Badges, Card, Facts, Heading, Loaded, pairs } from "../ui/layout.jsx";
 import { clusterRateColumn, PagedTable } from "../ui/table.jsx";
 import { Bindings } from "./bindings.jsx";
-import { EXCHANGE_ARGUMENTS } from "./known_keys.js";
 import { Publish } from "./messages.jsx";
+
+const ARGUMENTS = { "alternate-exchange": { type: "string" } };
 
 /** @param {Exchange} x */
 const features = (x) => (
@@ -27,14 +28,18 @@ function AddExchange() {
     const types = useSession().overview.exchange_types.map((type) => type.name);
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
-        const response = await change("PUT", path`exchanges/${form.text("vhost")}/${form.text("name")}`, {
+        const name = form.name("name");
+        const { created } = await change("PUT", path`exchanges/${form.text("vhost")}/${name}`, {
             type: form.text("type"),
             durable: form.has("durable"),
             auto_delete: form.has("auto_delete"),
             internal: form.has("internal"),
             arguments: form.table("arguments"),
         });
-        return response.status === 201 ? `Declared ${form.text("name")}.` : "This exchange exists already.";
+        if (!created) {
+            throw new Error("This exchange exists already, so nothing was changed.");
+        }
+        return `Declared ${name}.`;
     }
     return (
         <Action label="Add exchange" title="Add an exchange" verb="Declare" tone="primary" run={run}>
@@ -44,7 +49,10 @@ function AddExchange() {
             <Check label="Durable" name="durable" defaultChecked />
             <Check label="Delete it when its last binding is removed" name="auto_delete" />
             <Check label="Internal: clients cannot publish to it" name="internal" />
-            <Pairs label="Arguments" name="arguments" known={EXCHANGE_ARGUMENTS} />
+            <Pairs label="Arguments" name="arguments" known={ARGUMENTS} />
+            <p className="muted">
+                None of this can be changed later. A policy can still give it an alternate exchange.
+            </p>
         </Action>
     );
 }

@@ -1,20 +1,18 @@
 // Federation: the state of the links, and the upstreams that they come from.
-import { change, inVhost, path, requireUnused } from "../api.js";
+import { change, find, inVhost, path } from "../api.js";
 import { count, UNKNOWN } from "../format.js";
+import { useKeys } from "../keys.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Field, Pairs, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
-import { UPSTREAM_KEYS } from "./known_keys.js";
-import { ago, LastError } from "./link_parts.jsx";
+import { ago, LastError, typedUris, withoutSecrets } from "./link_parts.jsx";
 
 const UPSTREAMS = "parameters/federation-upstream";
 const SETS = "parameters/federation-upstream-set";
-
-/** The credentials and the query may hold passwords. @param {string} uri */
-const withoutSecrets = (uri) => uri.replace(/\/\/.*@/s, "//").replace(/\?.*/s, "");
 
 /** @param {FederationLink} link */
 const stateOf = (link) => (link.status === "error" ? "down" : link.is_stalled ? "stalled" : link.status);
@@ -83,39 +81,41 @@ function LinksCard() {
     );
 }
 
+/** @param {Upstream} u */
+const settings = (u) => Object.fromEntries(Object.entries(u.value).filter(([key]) => key !== "uri"));
+
 /** Adds an upstream, or edits the given one. @param {{upstream?: Upstream}} props */
 function EditUpstream({ upstream }) {
-    const { uri: storedUri, ...settings } = upstream?.value ?? {};
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const name = upstream?.name ?? form.text("name");
-        const target = UPSTREAMS + path`/${form.text("vhost")}/${name}`;
-        if (!upstream) {
-            await requireUnused(target);
-        }
-        const uris = form.text("uri").split(/\s+/).filter(Boolean);
-        const uri = uris.length > 1 ? uris : (uris[0] ?? storedUri);
-        await change("PUT", target, { value: { ...form.table("settings"), uri } });
-        return `Saved ${name}.`;
-    }
-    return (
-        <Action
-            label={upstream ? "Edit" : "Add upstream"}
-            title={upstream && `Edit ${upstream.name}`}
-            verb="Save"
-            run={run}
-        >
-            {!upstream && <Field label="Name" name="name" required />}
-            <VhostSelect fixed={upstream?.vhost} />
+    const known = useKeys("federation-upstream");
+    const targetOf = (/** @type {Named} */ { vhost, name }) => UPSTREAMS + path`/${vhost}/${name}`;
+    const fields = (/** @type {Upstream | undefined} */ present) => (
+        <>
+            {!present && <Field label="Name" name="name" required />}
+            <VhostSelect fixed={present?.vhost} />
             <Field
                 label="URI"
                 name="uri"
-                required={!upstream}
-                placeholder={upstream ? "Unchanged" : "amqp://user:password@host/vhost"}
+                required={!present}
+                placeholder={present ? "Unchanged" : "amqp://user:password@host/vhost"}
                 hint="Separate the URIs of several nodes with spaces."
             />
-            <Pairs label="Settings" name="settings" initial={settings} known={UPSTREAM_KEYS} />
-        </Action>
+            <Pairs label="Settings" name="settings" initial={present && settings(present)} known={known} />
+        </>
+    );
+    return (
+        <Edit
+            noun="upstream"
+            id={/** @type {Named | undefined} */ (upstream)}
+            name={upstream?.name}
+            idOf={(form) => ({ vhost: form.text("vhost"), name: form.name("name") })}
+            read={(id) => find(targetOf(id))}
+            fields={fields}
+            save={async (form, id, { values }) => {
+                const uri = typedUris(form, "uri") ?? values?.value.uri;
+                await change("PUT", targetOf(id), { value: { ...form.table("settings"), uri } });
+                return `Saved ${id.name}.`;
+            }}
+        />
     );
 }
 
@@ -123,8 +123,6 @@ function UpstreamsCard() {
     const { vhost } = useSession();
     /** @type {import("../poll.js").Polled<Upstream[]>} */
     const polled = usePoll(inVhost(UPSTREAMS, vhost));
-    /** @param {Upstream} u */
-    const settings = (u) => Object.fromEntries(Object.entries(u.value).filter(([key]) => key !== "uri"));
     /** @type {import("../ui/table.jsx").Column<Upstream>[]} */
     const columns = [
         { label: "Name", cell: (u) => <b>{u.name}</b> },

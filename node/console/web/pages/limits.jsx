@@ -1,29 +1,48 @@
-import { change, inVhost, path } from "../api.js";
+import { change, find, inVhost, path } from "../api.js";
 import { count } from "../format.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
-import { Action, Delete } from "../ui/action.jsx";
+import { Delete } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Field, Select, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 
 const LIMITS = { vhost: ["max-connections", "max-queues"], user: ["max-connections", "max-channels"] };
 
-/** @param {{kind: "vhost" | "user"}} props */
-function SetLimit({ kind }) {
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        await change("PUT", path`${kind}-limits/${form.text(kind)}/${form.text("limit")}`, {
-            value: Number(form.text("value")),
-        });
-        return "Set the limit.";
-    }
+/** @typedef {{owner: string, limit: string}} Limit */
+
+/** Adds a limit, or edits the given one. @param {{kind: "vhost" | "user", row?: Limit}} props */
+function EditLimit({ kind, row }) {
+    /** @param {Limit} id @returns {Promise<number | undefined>} */
+    const read = async ({ owner, limit }) => (await find(path`${kind}-limits/${owner}`))?.[0]?.value[limit];
+    const fields = (/** @type {number | undefined} */ present) => (
+        <>
+            {!row && (kind === "vhost" ? <VhostSelect /> : <Field label="User" name="user" required />)}
+            {!row && <Select label="Limit" name="limit" options={LIMITS[kind]} />}
+            <Field
+                label="Value"
+                name="value"
+                type="number"
+                min={0}
+                defaultValue={present?.toString()}
+                required
+                hint="0 allows none at all."
+            />
+        </>
+    );
     return (
-        <Action label={`Set ${kind} limit`} verb="Save" run={run}>
-            {kind === "vhost" ? <VhostSelect /> : <Field label="User" name="user" required />}
-            <Select label="Limit" name="limit" options={LIMITS[kind]} />
-            <Field label="Value" name="value" type="number" min={0} required hint="0 allows none at all." />
-        </Action>
+        <Edit
+            noun={`${kind} limit`}
+            id={row}
+            name={row && `${row.limit} of ${row.owner}`}
+            idOf={(form) => ({ owner: form.text(kind), limit: form.text("limit") })}
+            {...{ read, fields }}
+            save={async (form, { owner, limit }) => {
+                await change("PUT", path`${kind}-limits/${owner}/${limit}`, { value: form.integer("value") });
+                return "Saved the limit.";
+            }}
+        />
     );
 }
 
@@ -41,16 +60,19 @@ function LimitCard({ kind }) {
             label: "",
             isHidden: !may("administrator"),
             cell: ({ owner, limit }) => (
-                <Delete what={`${limit} of ${owner}`} target={path`${kind}-limits/${owner}/${limit}`}>
-                    This limit will no longer apply.
-                </Delete>
+                <>
+                    <EditLimit kind={kind} row={{ owner, limit }} />
+                    <Delete what={`${limit} of ${owner}`} target={path`${kind}-limits/${owner}/${limit}`}>
+                        This limit will no longer apply.
+                    </Delete>
+                </>
             ),
         },
     ];
     return (
         <Card
             title={kind === "vhost" ? "Virtual hosts" : "Users"}
-            action={may("administrator") && <SetLimit kind={kind} />}
+            action={may("administrator") && <EditLimit kind={kind} />}
         >
             <Loaded from={polled}>
                 {(owners) => (

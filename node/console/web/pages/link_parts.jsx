@@ -21,3 +21,12 @@ export function LastError({ of: link }) {
         </>
     ) : null;
 }
+
+/** The credentials and the query may hold passwords. @param {string} uri */
+export const withoutSecrets = (uri) => uri.replace(/\/\/.*@/s, "//").replace(/\?.*/s, "");
+
+/** One URI, several, or undefined. @param {import("../ui/form.jsx").Form} form @param {string} name */
+export function typedUris(form, name) {
+    const uris = form.text(name).split(/\s+/).filter(Boolean);
+    return uris.length > 1 ? uris : uris.at(0);
+}

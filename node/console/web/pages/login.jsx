@@ -6,13 +6,8 @@ import { Brand, Notice } from "../ui/layout.jsx";
 
 const PASSWORDS_ONLY = { password_form: true, resource_servers: [] };
 
-/** @param {Error} failure @param {string} refused */
-function explain(failure, refused) {
-    if (failure.message === "Not management user") {
-        return "This user has no tag that allows it to use the console.";
-    }
-    return failure.message === "Not_Authorized" ? refused : failure.message;
-}
+/** @param {Error & {reason?: string}} failure @param {string} refused */
+const explain = (failure, refused) => (failure.reason === "Not_Authorized" ? refused : failure.message);
 
 /** @param {{onLogin: () => void, notice: string}} props The notice says why the last session has ended. */
 export function Login({ onLogin, notice }) {

@@ -1,5 +1,5 @@
 // Saves messages as JSON lines. A body is a JSON string there, and so neither markup nor a formula.
-import { useEffect, useRef, useState } from "react";
+import { useState } from "react";
 import { printJson } from "../exact_json.js";
 import { count, plural } from "../format.js";
 import { saveFile } from "../save_file.js";
@@ -25,7 +25,7 @@ function gapsOf({ messages, next, unreadable, unsearched, undecoded = 0, queues_
         undecoded > 0 && `Could not decompress and search ${count(undecoded)} bodies.`,
         denied > 0 && `Left out ${plural(denied, "queue")} that you may not read.`,
         unsearched.length > 0 && `Could not search ${plural(unsearched.length, "queue")}.`,
-    ].filter(Boolean);
+    ].flatMap((gap) => gap || []);
 }
 
 /** @param {StoredMessage[]} messages @param {string} name Of the queue or the vhost. */
@@ -37,43 +37,29 @@ function save(messages, name) {
     return `Downloaded ${plural(messages.length, "message")}.`;
 }
 
-/** Tells when its dialog closes. @param {{onClose: () => void}} props */
-function Closing({ onClose }) {
-    useEffect(() => onClose, []);
-    return null;
-}
-
 /**
  * Reads the matches of all pages again, with their whole bodies.
  * @param {{name: string, source: string, filter: import("../search.js").Filter}} props
  */
 export function DownloadMatches({ name, source, filter }) {
     const [progress, setProgress] = useState("");
-    const reading = useRef(new AbortController());
-    async function run() {
-        reading.current = new AbortController();
-        const search = await collect(`${source}&truncate=${BODY_BYTES_MAX}`, reading.current.signal, (read) =>
+    /** @type {import("../ui/action.jsx").ActionProps["run"]} */
+    async function run(_, { signal }) {
+        const search = await collect(`${source}&truncate=${BODY_BYTES_MAX}`, signal, (read) =>
             setProgress(`Read ${plural(read.messages.length, "message")} so far…`),
         ).finally(() => setProgress(""));
-        if (search.state === "stopped") {
-            return "Cancelled the download.";
-        }
-        const outcome = save(search.messages, name);
-        const gaps = gapsOf(search);
-        if (gaps.length > 0) {
-            throw new Error([outcome, ...gaps].join(" ")); // The dialog stays open, so this is not missed.
-        }
-        return outcome;
+        signal.throwIfAborted();
+        return { text: save(search.messages, name), details: gapsOf(search) };
     }
+    const title = "Download the matches of all pages";
     return (
-        <Action label="Download" title="Download the matches of all pages" run={run}>
+        <Action label="Download" title={title} run={run} stopped="Cancelled the download.">
             <p>
                 The file has a line of JSON for each message, with its properties and its whole body. It
                 takes up to {plural(COLLECTED_MAX, "message")}.
             </p>
             <FilterSummary filter={filter} />
             {progress && <p role="status">{progress}</p>}
-            <Closing onClose={() => reading.current.abort()} />
         </Action>
     );
 }

@@ -79,11 +79,7 @@ export function Results({ vhost, name, source, address, actions }) {
             />
         );
     }
-    /** @param {string[]} to */
-    function turn(to) {
-        address.setCursors(to);
-        setTicked([]);
-    }
+    const turn = address.setCursors;
     return (
         <div className="results">
             <div className="toolbar">
@@ -97,6 +93,9 @@ export function Results({ vhost, name, source, address, actions }) {
                 <span className="muted" role="status">
                     Page {cursors.length + 1}: {progress(search)}
                 </span>
+                {ticked.length > 0 && (
+                    <button onClick={() => setTicked([])}>Untick all {count(ticked.length)}</button>
+                )}
                 {ticked.length > 0 && actions(ticked, () => setTicked([]))}
                 {state === "running" && <button onClick={stop}>Stop</button>}
                 <button disabled={cursors.length === 0} onClick={() => turn(cursors.slice(0, -1))}>

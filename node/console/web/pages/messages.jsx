@@ -1,6 +1,5 @@
 // Publishing a message, and getting some from a queue.
-import { change, exchangeSegment, path } from "../api.js";
-import { readJson } from "../exact_json.js";
+import { change, exchangeSegment, find, path } from "../api.js";
 import { bytes, exchangeName, plural } from "../format.js";
 import { layOutJson } from "../json_layout.js";
 import { preciseTime, zonedTime } from "../time_zone.js";
@@ -9,9 +8,15 @@ import { Check, Field, Pairs, Select } from "../ui/form.jsx";
 import { Card, Facts, pairs } from "../ui/layout.jsx";
 import { Marked, patternFor } from "../ui/marked.jsx";
 import { Deaths, headerList, timeOf } from "./headers.jsx";
-import { MESSAGE_PROPERTIES } from "./known_keys.js";
 
 export const SHOWN_BYTES = 50000;
+
+const TEXTS = "app_id content_encoding content_type correlation_id expiration message_id reply_to type";
+const PROPERTIES = {
+    ...Object.fromEntries(TEXTS.split(" ").map((name) => [name, { type: "string" }])),
+    priority: { type: "number" },
+    timestamp: { type: "number" },
+};
 
 /**
  * With `queue`, the routing key is that queue's name.
@@ -21,7 +26,8 @@ export function Publish({ vhost, exchange, queue }) {
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
         const headers = form.table("headers");
-        const response = await change("POST", path`exchanges/${vhost}/${exchangeSegment(exchange)}/publish`, {
+        const target = path`exchanges/${vhost}/${exchangeSegment(exchange)}/publish`;
+        const { routed } = await change("POST", target, {
             routing_key: queue ?? form.text("routing_key"),
             payload: form.text("payload"),
             payload_encoding: form.has("base64") ? "base64" : "string",
@@ -31,7 +37,7 @@ export function Publish({ vhost, exchange, queue }) {
                 ...form.table("properties"),
             },
         });
-        if (!(await response.json()).routed) {
+        if (!routed) {
             throw new Error("The message reached no queue, because no binding matches it.");
         }
         return "Published the message.";
@@ -51,22 +57,40 @@ export function Publish({ vhost, exchange, queue }) {
             <Check label="The payload is in base64" name="base64" />
             <Check label="Persistent" name="persistent" defaultChecked />
             <Pairs label="Headers" name="headers" />
-            <Pairs label="Properties" name="properties" known={MESSAGE_PROPERTIES} />
+            <Pairs label="Properties" name="properties" known={PROPERTIES} />
         </Action>
     );
+}
+
+/** Throws if the queue holds back the messages that it has. @param {Named} queue */
+async function explainNone({ vhost, name }) {
+    /** @type {Queue | undefined} */
+    const queue = await find(path`queues/${vhost}/${name}?columns=paused,messages_ready`);
+    const ready = `${plural(queue?.messages_ready ?? 0, "ready message")}, which Browse shows`;
+    if (queue?.paused) {
+        throw new Error(`The queue is paused, so it gives out nothing. It has ${ready}.`);
+    }
+    if (queue?.messages_ready) {
+        throw new Error(
+            `The queue gave out nothing, although it has ${ready}. ` +
+                "A delivery rate or a message group can hold them back.",
+        );
+    }
 }
 
 /** @param {{queue: Named, onMessages: (messages: Message[]) => void}} props */
 export function GetMessages({ queue: { vhost, name }, onMessages }) {
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
-        const response = await change("POST", path`queues/${vhost}/${name}/get`, {
+        const messages = await change("POST", path`queues/${vhost}/${name}/get`, {
             count: Number(form.text("count")),
             ackmode: form.text("ackmode"),
             encoding: "auto",
             truncate: SHOWN_BYTES,
         });
-        const messages = await readJson(response);
+        if (messages.length === 0) {
+            await explainNone({ vhost, name });
+        }
         onMessages(messages);
         return `Got ${plural(messages.length, "message")}.`;
     }

@@ -1,15 +1,18 @@
 // MQTT's retained messages and persistent sessions, for one vhost at a time.
-import { useState } from "react";
-import { change, path } from "../api.js";
+import { change, path, request } from "../api.js";
 import { bytes, count, plural, UNKNOWN } from "../format.js";
+import { deletionOutcome, planOf } from "../plans.js";
 import { usePoll } from "../poll.js";
+import { useQuery } from "../router.js";
 import { useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
 import { Field } from "../ui/form.jsx";
 import { Badge, Card, Heading, Loaded } from "../ui/layout.jsx";
+import { DeleteWithQueues } from "../ui/removal.jsx";
 import { Table } from "../ui/table.jsx";
 
 const PAGE_SIZE = 50;
+const COUNTED_AT_ONCE = "1000";
 
 /** @param {string} source @param {Record<string, string>} query Empty values are left out. */
 const withQuery = (source, query) =>
@@ -23,7 +26,7 @@ const timeOf = (time) => (time ? new Date(time).toLocaleString() : UNKNOWN);
 
 /** @param {string} target @param {string} noun */
 async function clear(target, noun) {
-    const { cleared } = await (await change("DELETE", target)).json();
+    const { cleared } = await change("DELETE", target);
     return `Cleared ${plural(cleared, noun)}.`;
 }
 
@@ -34,7 +37,7 @@ function useVhost() {
 }
 
 /**
- * A list whose pages each start after the last name of the one before.
+ * A list whose pages each start after the last name of the one before. Its state is in the address.
  * @template Row
  * @param {object} props
  * @param {string} props.source
@@ -44,8 +47,12 @@ function useVhost() {
  * @param {string} props.empty
  */
 function OrderedList({ source, search: [parameter, label], columns, identify, empty }) {
-    const [wanted, setWanted] = useState("");
-    const [starts, setStarts] = useState([""]);
+    const [query, update] = useQuery();
+    const wanted = query[parameter] ?? "";
+    const starts = ["", ...new URLSearchParams(query.pages).getAll("after")];
+    /** @param {string[]} all */
+    const setStarts = (all) =>
+        update({ pages: `${new URLSearchParams(all.slice(1).map((start) => ["after", start]))}` });
     const after = starts[starts.length - 1];
     /** @type {import("../poll.js").Polled<OrderedPage<Row>>} */
     const polled = usePoll(withQuery(source, { limit: `${PAGE_SIZE}`, [parameter]: wanted, after }));
@@ -54,14 +61,19 @@ function OrderedList({ source, search: [parameter, label], columns, identify, em
     /** @param {React.FormEvent<HTMLFormElement>} event */
     function submit(event) {
         event.preventDefault();
-        setWanted(String(new FormData(event.currentTarget).get("search")));
-        setStarts([""]);
+        update({ [parameter]: String(new FormData(event.currentTarget).get("search")), pages: "" });
     }
 
     return (
         <Card>
             <form className="toolbar" onSubmit={submit}>
-                <input type="search" name="search" aria-label={label} placeholder={label} />
+                <input
+                    type="search"
+                    name="search"
+                    aria-label={label}
+                    placeholder={label}
+                    defaultValue={wanted}
+                />
                 <button>Search</button>
                 <span className="muted" role="status">
                     {count(polled.data?.total_count)} in all
@@ -94,6 +106,22 @@ function OrderedList({ source, search: [parameter, label], columns, identify, em
     );
 }
 
+/**
+ * Counts the matches through the node's own listing.
+ * @param {string} vhost @param {string} filter @param {AbortSignal} signal @returns {Promise<Plan>}
+ */
+async function planClearing(vhost, filter, signal) {
+    let [matches, after] = [0, /** @type {string | null} */ ("")];
+    while (after !== null) {
+        const target = withQuery(path`mqtt/retained/${vhost}`, { filter, after, limit: COUNTED_AT_ONCE });
+        /** @type {OrderedPage<RetainedMessage>} */
+        const page = await (await request("GET", target, { signal })).json();
+        [matches, after] = [matches + page.items.length, page.next];
+    }
+    const detail = `the filter matches ${plural(matches, "retained message")}`;
+    return { cuts: matches > 0 ? [{ vhost, name: "", detail, at_most: matches, is_exact: true }] : [] };
+}
+
 export function RetainedPage() {
     const mayClear = useSession().may("administrator");
     const vhost = useVhost();
@@ -121,7 +149,13 @@ export function RetainedPage() {
         <>
             <Heading title="Retained messages" note={`What new MQTT subscribers get in ${vhost}.`}>
                 {mayClear && (
-                    <Action label="Clear many" verb="Clear" tone="danger" run={run}>
+                    <Action
+                        label="Clear many"
+                        verb="Clear"
+                        tone="danger"
+                        plan={(form, signal) => planClearing(vhost, form.text("filter"), signal)}
+                        run={run}
+                    >
                         <p>The matching messages in {vhost} are removed.</p>
                         <Field label="Topic filter" name="filter" required hint="Such as sensors/+ or #." />
                     </Action>
@@ -158,15 +192,22 @@ const SESSION_END =
 /** @param {{vhost: string, source: string}} props */
 function ClearSessions({ vhost, source }) {
     /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
+    function targetOf(form) {
         const query = { prefix: form.text("prefix"), offline_for: form.text("offline_for") };
         if (!query.prefix && !query.offline_for) {
             throw new Error("Fill in at least one of the two fields.");
         }
-        return clear(withQuery(source, query), "session");
+        return withQuery(source, query);
     }
     return (
-        <Action label="Clear many" title={`Clear sessions in ${vhost}`} verb="Clear" tone="danger" run={run}>
+        <Action
+            label="Clear many"
+            title={`Clear sessions in ${vhost}`}
+            verb="Clear"
+            tone="danger"
+            plan={(form, signal) => planOf("DELETE", targetOf(form), signal)}
+            run={async (form, { plan }) => deletionOutcome(await clear(targetOf(form), "session"), plan)}
+        >
             <p>{SESSION_END}</p>
             <Field label="Client ids that start with" name="prefix" />
             <Field label="Offline for at least (seconds)" name="offline_for" type="number" min={1} />
@@ -196,9 +237,9 @@ export function MqttSessionsPage() {
             label: "",
             isHidden: !mayClear,
             cell: ({ client_id: id }) => (
-                <Delete what={`the session of ${id}`} target={withQuery(source, { client_id: id })}>
-                    {SESSION_END}
-                </Delete>
+                <DeleteWithQueues what={`the session of ${id}`} target={withQuery(source, { client_id: id })}>
+                    <p>{SESSION_END}</p>
+                </DeleteWithQueues>
             ),
         },
     ];

@@ -4,7 +4,7 @@ import { useSession } from "../session.js";
 import { OverviewCharts } from "../ui/chart.jsx";
 import { Card, Heading, Loaded, Tiles } from "../ui/layout.jsx";
 import { Findings } from "./findings.jsx";
-import { NodeTable } from "./nodes.jsx";
+import { NodeAlarms, NodeTable } from "./nodes.jsx";
 
 export function OverviewPage() {
     const { overview, may, missing } = useSession();
@@ -17,6 +17,7 @@ export function OverviewPage() {
     return (
         <>
             <Heading title="Overview" note={`${scope}, as seen by ${overview.node}.`} />
+            <NodeAlarms nodes={nodes.data ?? []} />
             <Tiles
                 of={[
                     ["Messages", ofQueues(overview.queue_totals.messages), "queues"],

@@ -1,8 +1,10 @@
 // Permissions on resources, and on the routing keys of topic exchanges.
-import { change, path } from "../api.js";
+import { change, find, path } from "../api.js";
+import { capitalized } from "../format.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
-import { Action, Delete } from "../ui/action.jsx";
+import { Delete } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Field, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
@@ -24,23 +26,24 @@ const TOPICS = {
     rights: ["write", "read"],
 };
 
-/** @param {string} word */
-const capitalized = (word) => word[0].toUpperCase() + word.slice(1);
+/** @typedef {Pick<Permission, "user" | "vhost" | "exchange">} Id */
 
-/** @param {{kind: Kind, row?: Permission}} props */
-function SetPermission({ kind, row }) {
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const fields = kind === TOPICS ? ["exchange", ...kind.rights] : kind.rights;
-        await change(
-            "PUT",
-            path`${kind.list}/${form.text("vhost")}/${form.text("user")}`,
-            Object.fromEntries(fields.map((field) => [field, form.text(field)])),
-        );
-        return `Set the ${kind.noun}.`;
+/** @param {Kind} kind @param {Id} id */
+const targetOf = (kind, { vhost, user, exchange }) =>
+    path`${kind.list}/${vhost}/${user}` + (kind === TOPICS ? path`/${exchange ?? ""}` : "");
+
+/** Adds a permission, or edits the given one. @param {{kind: Kind, row?: Id}} props */
+function EditPermission({ kind, row }) {
+    /** @param {Id} id @returns {Promise<Permission | undefined>} */
+    const read = async (id) => [await find(targetOf(kind, id))].flat()[0];
+    /** @param {import("../ui/form.jsx").Form} form @param {Id} id */
+    async function save(form, { vhost, user, exchange }) {
+        const rights = Object.fromEntries(kind.rights.map((right) => [right, form.text(right)]));
+        await change("PUT", path`${kind.list}/${vhost}/${user}`, { exchange, ...rights });
+        return `Saved the ${kind.noun}.`;
     }
-    return (
-        <Action label={row ? "Edit" : `Set ${kind.noun}`} title={`Set a ${kind.noun}`} verb="Save" run={run}>
+    const fields = (/** @type {Permission | undefined} */ present) => (
+        <>
             <Field label="User" name="user" defaultValue={row?.user} readOnly={Boolean(row)} required />
             <VhostSelect fixed={row?.vhost} />
             {kind === TOPICS && (
@@ -57,11 +60,18 @@ function SetPermission({ kind, row }) {
                     key={right}
                     label={capitalized(right)}
                     name={right}
-                    defaultValue={row?.[right] ?? ".*"}
+                    defaultValue={present?.[right] ?? ".*"}
                 />
             ))}
-        </Action>
+        </>
     );
+    /** @param {import("../ui/form.jsx").Form} form */
+    const idOf = (form) => ({
+        user: form.text("user"),
+        vhost: form.text("vhost"),
+        exchange: kind === TOPICS ? form.name("exchange") : undefined,
+    });
+    return <Edit noun={kind.noun} id={row} {...{ idOf, read, fields, save }} />;
 }
 
 /** @param {{kind: Kind}} props */
@@ -69,8 +79,6 @@ function PermissionCard({ kind }) {
     const { vhost } = useSession();
     /** @type {import("../poll.js").Polled<Permission[]>} */
     const polled = usePoll(vhost ? path`vhosts/${vhost}/${kind.list}` : kind.list);
-    const targetOf = (/** @type {Permission} */ p) =>
-        path`${kind.list}/${p.vhost}/${p.user}` + (kind === TOPICS ? path`/${p.exchange ?? ""}` : "");
     /** @type {import("../ui/table.jsx").Column<Permission>[]} */
     const columns = [
         { label: "User", cell: (p) => <b>{p.user}</b> },
@@ -84,8 +92,8 @@ function PermissionCard({ kind }) {
             label: "",
             cell: (p) => (
                 <>
-                    <SetPermission kind={kind} row={p} />
-                    <Delete what={`the ${kind.noun} of ${p.user}`} target={targetOf(p)}>
+                    <EditPermission kind={kind} row={p} />
+                    <Delete what={`the ${kind.noun} of ${p.user}`} target={targetOf(kind, p)}>
                         {kind === TOPICS
                             ? `The user may then use every routing key on ${p.exchange}.`
                             : `The user loses access to the virtual host ${p.vhost}.`}
@@ -95,13 +103,13 @@ function PermissionCard({ kind }) {
         },
     ];
     return (
-        <Card title={kind.title} action={<SetPermission kind={kind} />}>
+        <Card title={kind.title} action={<EditPermission kind={kind} />}>
             <Loaded from={polled}>
                 {(rows) => (
                     <Table
                         rows={rows}
                         columns={columns}
-                        identify={(p) => [targetOf(p)]}
+                        identify={(p) => [targetOf(kind, p)]}
                         empty={`There are no ${kind.noun}s.`}
                     />
                 )}

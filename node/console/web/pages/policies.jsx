@@ -1,13 +1,14 @@
 // Policies and operator policies.
-import { inVhost, path, requireUnused } from "../api.js";
+import { change, find, inVhost, path } from "../api.js";
+import { useKeys } from "../keys.js";
+import { countRemovals, planOf } from "../plans.js";
 import { usePoll } from "../poll.js";
 import { useQueueTypes, useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded, pairs } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
-import { POLICY_KEYS } from "./known_keys.js";
-import { AcceptLoss, changeAfterPlan } from "./planned_change.jsx";
 
 /** @typedef {{list: string, noun: string, title: string, tag: Tag, targets: string[]}} Kind */
 
@@ -29,32 +30,24 @@ const KINDS = [
     },
 ];
 
-/** Adds a policy, or edits the given one. @param {{kind: Kind, policy?: Policy}} props */
-function EditPolicy({ kind, policy }) {
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const name = policy?.name ?? form.text("name");
-        const target = path`${kind.list}/${form.text("vhost")}/${name}`;
-        if (!policy) {
-            await requireUnused(target);
-        }
-        await changeAfterPlan(form, "PUT", target, {
-            "pattern": form.text("pattern"),
-            "apply-to": form.text("apply-to"),
-            "priority": Number(form.text("priority")),
-            "definition": form.table("definition"),
-        });
-        return `Saved ${name}.`;
-    }
+/** @param {Kind} kind @param {Named} policy */
+const targetOf = (kind, { vhost, name }) => path`${kind.list}/${vhost}/${name}`;
+
+/** @param {import("../ui/form.jsx").Form} form */
+const bodyOf = (form) => ({
+    "pattern": form.text("pattern"),
+    "apply-to": form.text("apply-to"),
+    "priority": form.integer("priority"),
+    "definition": form.table("definition"),
+});
+
+/** @param {{kind: Kind, policy?: Policy}} props */
+function PolicyFields({ kind, policy }) {
+    const known = useKeys(kind.list);
     const ofTypes = useQueueTypes().map((type) => type.apply_to);
     const targets = [...new Set([...kind.targets, ...ofTypes, policy?.["apply-to"] ?? "queues"])];
     return (
-        <Action
-            label={policy ? "Edit" : `Add ${kind.noun}`}
-            title={policy && `Edit ${policy.name}`}
-            verb="Save"
-            run={run}
-        >
+        <>
             {!policy && <Field label="Name" name="name" required />}
             <VhostSelect fixed={policy?.vhost} />
             <Field
@@ -69,26 +62,49 @@ function EditPolicy({ kind, policy }) {
                 label="Priority"
                 name="priority"
                 type="number"
-                defaultValue={policy?.priority ?? 0}
+                defaultValue={`${policy?.priority ?? 0}`}
                 required
             />
-            <Pairs label="Definition" name="definition" initial={policy?.definition} known={POLICY_KEYS} />
-            <AcceptLoss />
-        </Action>
+            <Pairs label="Definition" name="definition" initial={policy?.definition} known={known} />
+        </>
+    );
+}
+
+/** Adds a policy, or edits the given one. @param {{kind: Kind, policy?: Named}} props */
+function EditPolicy({ kind, policy }) {
+    return (
+        <Edit
+            noun={kind.noun}
+            id={policy}
+            name={policy?.name}
+            idOf={(form) => ({ vhost: form.text("vhost"), name: form.name("name") })}
+            read={(id) => find(targetOf(kind, id))}
+            fields={(present) => <PolicyFields kind={kind} policy={present} />}
+            plan={(form, id, signal) => planOf("PUT", targetOf(kind, id), signal, bodyOf(form))}
+            save={async (form, id, { plan }) => ({
+                text: `Saved ${id.name}.`,
+                details: await countRemovals(plan, () => change("PUT", targetOf(kind, id), bodyOf(form))),
+            })}
+        />
     );
 }
 
 /** @param {{kind: Kind, policy: Policy}} props */
-function DeletePolicy({ kind, policy: { vhost, name } }) {
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        await changeAfterPlan(form, "DELETE", path`${kind.list}/${vhost}/${name}`);
-        return `Deleted ${kind.noun} ${name}.`;
-    }
+function DeletePolicy({ kind, policy }) {
+    const [target, what] = [targetOf(kind, policy), `${kind.noun} ${policy.name}`];
     return (
-        <Action label="Delete" title={`Delete ${kind.noun} ${name}?`} tone="danger" run={run}>
+        <Action
+            label="Delete"
+            title={`Delete ${what}?`}
+            tone="danger"
+            plan={(_, signal) => planOf("DELETE", target, signal)}
+            plansAtOnce
+            run={async (_, { plan }) => ({
+                text: `Deleted ${what}.`,
+                details: await countRemovals(plan, () => change("DELETE", target)),
+            })}
+        >
             <p>What it matches falls back on the next {kind.noun} that matches, or on none.</p>
-            <AcceptLoss />
         </Action>
     );
 }
@@ -105,7 +121,7 @@ function PolicyCard({ kind }) {
         { label: "Pattern", cell: (p) => <code>{p.pattern}</code> },
         { label: "Applies to", cell: (p) => p["apply-to"] },
         { label: "Definition", cell: (p) => pairs(p.definition) },
-        { label: "Priority", isNumber: true, cell: (p) => p.priority },
+        { label: "Priority", isNumber: true, cell: (p) => `${p.priority}` },
         {
             label: "",
             isHidden: !may(kind.tag),

@@ -1,61 +1,29 @@
 // One queue or stream.
 import { useState } from "react";
-import { change, path } from "../api.js";
+import { path } from "../api.js";
 import { bytes, count, duration, flagged, UNKNOWN } from "../format.js";
 import { useSampled } from "../history.js";
 import { usePoll } from "../poll.js";
-import { go } from "../router.js";
 import { useQueueType } from "../session.js";
-import { Action } from "../ui/action.jsx";
 import { QueueCharts } from "../ui/chart.jsx";
-import { Check } from "../ui/form.jsx";
 import { Badge, Badges, Card, Facts, Heading, Loaded, Notice, pairs, State, Tiles } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 import { Bindings } from "./bindings.jsx";
 import { Browse, MoveMessages } from "./browse.jsx";
-import { hasGroups, MessageGroups } from "./message_groups.jsx";
 import { Consumers } from "./consumers.jsx";
 import { FindingList } from "./findings.jsx";
+import { hasGroups, MessageGroups } from "./message_groups.jsx";
 import { GetMessages, Messages, Publish } from "./messages.jsx";
 import { deliveryRate, PausedBadge, PausedNotice, PauseOrResume } from "./queue_pause.jsx";
+import { DeleteQueue, Purge } from "./queue_removal.jsx";
 import { ChangeArguments } from "./queue_update.jsx";
-import { keeps, mayHaveKept } from "./replay.jsx";
+import { mayHaveKept } from "./replay.jsx";
 import { Replicas } from "./replicas.jsx";
 import { ClientsOfStream } from "./stream_clients.jsx";
 
 /** @param {Queue} queue */
 const capacity = ({ consumers, consumer_capacity: share }) =>
     consumers && share !== undefined ? `${Math.round(share * 100)} %` : UNKNOWN;
-
-/** @param {{queue: Queue}} props */
-function Purge({ queue }) {
-    const { vhost, name, messages_ready: ready } = queue;
-    const fate = keeps(queue) ? "The queue keeps them, so a replay can undo it." : "It cannot be undone.";
-    const run = () => change("DELETE", path`queues/${vhost}/${name}/contents`).then(() => `Purged ${name}.`);
-    return (
-        <Action label="Purge" title={`Purge ${name}?`} tone="danger" run={run}>
-            <p>This discards all ready messages (now {count(ready)}). {fate}</p>
-        </Action>
-    );
-}
-
-/** @param {{queue: Queue}} props */
-function DeleteQueue({ queue: { vhost, name, messages } }) {
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const conditions = ["if-empty", "if-unused"].filter((c) => form.has(c)).map((c) => [c, "true"]);
-        await change("DELETE", `${path`queues/${vhost}/${name}`}?${new URLSearchParams(conditions)}`);
-        go("queues");
-        return `Deleted ${name}.`;
-    }
-    return (
-        <Action label="Delete" title={`Delete ${name}?`} tone="danger" run={run}>
-            <p>This discards its messages (now {count(messages)}) and its bindings. It cannot be undone.</p>
-            <Check label="Only if it is empty" name="if-empty" />
-            <Check label="Only if it has no consumers" name="if-unused" />
-        </Action>
-    );
-}
 
 /** @param {{queue: Queue}} props */
 function Drops({ queue: { dropped = {}, dead_lettered: deadLettered = {} } }) {
@@ -196,7 +164,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                 {known && !isLog && <GetMessages queue={known} onMessages={setMessages} />}
                 {known && !isLog && <MoveMessages queue={known} />}
                 {known && !isLog && <PauseOrResume queue={known} />}
-                {known && !known.exclusive && <ChangeArguments queue={known} />}
+                {known && !known.exclusive && <ChangeArguments vhost={vhost} names={[name]} of={name} />}
                 {known && !isLog && <Purge queue={known} />}
                 {known && <DeleteQueue queue={known} />}
             </Heading>

@@ -1,12 +1,12 @@
 import { change, inVhost, path } from "../api.js";
 import { capitalized } from "../format.js";
+import { useKeys } from "../keys.js";
 import { useQueueTypes, useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
 import { useColumnChoice } from "../ui/column_choice.jsx";
 import { Check, Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
 import { Heading } from "../ui/layout.jsx";
 import { PagedTable } from "../ui/table.jsx";
-import { QUEUE_ARGUMENTS } from "./known_keys.js";
 import { queueColumns } from "./queue_columns.jsx";
 
 const STATES = ["running", "minority", "down"];
@@ -19,16 +19,21 @@ function describe({ name, replicated, log }) {
 
 function AddQueue() {
     const types = useQueueTypes();
+    const known = useKeys("arguments");
     const temporary = types.filter((t) => t.temporary).map((t) => t.name);
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
         const type = form.text("type");
-        const response = await change("PUT", path`queues/${form.text("vhost")}/${form.text("name")}`, {
+        const name = form.name("name");
+        const { created } = await change("PUT", path`queues/${form.text("vhost")}/${name}`, {
             durable: true,
             auto_delete: form.has("auto_delete"),
             arguments: { ...(type && { "x-queue-type": type }), ...form.table("arguments") },
         });
-        return response.status === 201 ? `Declared ${form.text("name")}.` : "This queue exists already.";
+        if (!created) {
+            throw new Error("This queue exists already, so nothing was changed.");
+        }
+        return `Declared ${name}.`;
     }
     return (
         <Action label="Add queue" title="Add a queue or stream" verb="Declare" tone="primary" run={run}>
@@ -46,7 +51,7 @@ function AddQueue() {
                 label={`Delete it when its last consumer leaves (${temporary.join(", ")} only)`}
                 name="auto_delete"
             />
-            <Pairs label="Arguments" name="arguments" known={QUEUE_ARGUMENTS} />
+            <Pairs label="Arguments" name="arguments" known={known} />
         </Action>
     );
 }

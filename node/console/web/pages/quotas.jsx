@@ -1,8 +1,9 @@
-import { change, path } from "../api.js";
+import { change, find, path } from "../api.js";
 import { atLeast, bytes, count } from "../format.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
-import { Action, Delete } from "../ui/action.jsx";
+import { Delete } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Field, Select, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
@@ -23,31 +24,54 @@ const RATES = {
     "publish-bytes-rate-per-node": "Bytes a second on each node",
 };
 
-/** @param {{kind: "vhost" | "user"}} props */
-function SetQuota({ kind }) {
+/** Adds a quota, or edits that of `owner`. @param {{kind: "vhost" | "user", owner?: string}} props */
+function EditQuota({ kind, owner }) {
     const keys = kind === "vhost" ? { ...STORAGE, ...RATES } : RATES;
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
+    const targetOf = (/** @type {string} */ name) => path`quotas/${`${kind}s`}/${name}`;
+    /** @param {import("../ui/form.jsx").Form} form @param {string} name */
+    async function save(form, name) {
         const given = Object.keys(keys).filter((key) => form.text(key) !== "");
         /** @type {Quota["value"]} */
-        const quota = Object.fromEntries(given.map((key) => [key, Number(form.text(key))]));
+        const quota = Object.fromEntries(given.map((key) => [key, form.integer(key)]));
         if (given.some((key) => key in STORAGE)) {
             quota.overflow = form.text("overflow");
         }
-        await change("PUT", path`quotas/${`${kind}s`}/${form.text(kind)}`, quota);
-        return "Set the quota.";
+        await change("PUT", targetOf(name), quota);
+        return "Saved the quota.";
     }
-    return (
-        <Action label={`Set ${kind} quota`} verb="Save" run={run}>
-            <p>This replaces the whole quota. An empty field sets no limit.</p>
-            {kind === "vhost" ? <VhostSelect /> : <Field label="User" name="user" required />}
+    const fields = (/** @type {Quota["value"]} */ present = {}) => (
+        <>
+            {!owner && (kind === "vhost" ? <VhostSelect /> : <Field label="User" name="user" required />)}
+            <p>An empty field sets no limit.</p>
             {Object.entries(keys).map(([key, label]) => (
-                <Field key={key} label={label} name={key} type="number" min={key in STORAGE ? 0 : 1} />
+                <Field
+                    key={key}
+                    label={label}
+                    name={key}
+                    type="number"
+                    min={key in STORAGE ? 0 : 1}
+                    defaultValue={present[key]?.toString()}
+                />
             ))}
             {kind === "vhost" && (
-                <Select label="When it is full" name="overflow" options={["block", "reject-publish"]} />
+                <Select
+                    label="When it is full"
+                    name="overflow"
+                    options={["block", "reject-publish"]}
+                    initial={present.overflow?.toString()}
+                />
             )}
-        </Action>
+        </>
+    );
+    return (
+        <Edit
+            noun={`${kind} quota`}
+            id={owner}
+            name={`the quota of ${owner}`}
+            idOf={(form) => form.text(kind)}
+            read={async (name) => (await find(targetOf(name)))?.value}
+            {...{ fields, save }}
+        />
     );
 }
 
@@ -58,9 +82,10 @@ function Use({ quota }) {
         <>
             {Object.entries(quota.used).map(([key, used]) => {
                 const format = key.includes("bytes") ? bytes : count;
+                const limit = /** @type {number} */ (quota.value[key]);
                 return (
                     <div key={key}>
-                        {key}: {atLeast(used, isComplete, format)} of {format(Number(quota.value[key]))}
+                        {key}: {atLeast(used, isComplete, format)} of {format(limit)}
                     </div>
                 );
             })}
@@ -80,16 +105,19 @@ function QuotaCard({ kind, quotas }) {
             label: "",
             isHidden: !may("administrator"),
             cell: ({ name }) => (
-                <Delete what={`the quota of ${name}`} target={path`quotas/${`${kind}s`}/${name}`}>
-                    Its limits will no longer apply.
-                </Delete>
+                <>
+                    <EditQuota kind={kind} owner={name} />
+                    <Delete what={`the quota of ${name}`} target={path`quotas/${`${kind}s`}/${name}`}>
+                        Its limits will no longer apply.
+                    </Delete>
+                </>
             ),
         },
     ];
     return (
         <Card
             title={kind === "vhost" ? "Virtual hosts" : "Users"}
-            action={may("administrator") && <SetQuota kind={kind} />}
+            action={may("administrator") && <EditQuota kind={kind} />}
         >
             <Table
                 columns={columns}

@@ -2,17 +2,16 @@
 import { useEffect, useState } from "react";
 import { change, request } from "../api.js";
 import { plural } from "../format.js";
-import { Action } from "../ui/action.jsx";
+import { Action, TYPING_PAUSE_MS } from "../ui/action.jsx";
 import { Check, Field } from "../ui/form.jsx";
 import { FilterSummary } from "./message_search.jsx";
 
 /** @typedef {import("../search.js").Filter} Filter */
-/** @typedef {import("../ui/form.jsx").Form} Form */
 
-export const TYPING_PAUSE_MS = 400;
+export const STOPPED = "Stopped. The copies that were made until then stay.";
 
 /** @param {Queue} queue */
-export const keeps = ({ durable, exclusive, effective_policy_definition: policy = {} }) =>
+const keeps = ({ durable, exclusive, effective_policy_definition: policy = {} }) =>
     durable && !exclusive && ("keep-for" in policy || "keep-max-bytes" in policy);
 
 /** The default delivery limit keeps what it removes, also without a policy. @param {Queue} queue */
@@ -97,23 +96,22 @@ function Plan({ target, filter, isLog }) {
  * @param {() => void} [props.onDone]
  */
 export function Replay({ label, what, target, filter, isLog, onDone }) {
-    /** @param {Form} form */
-    async function run(form) {
+    /** @type {import("../ui/action.jsx").ActionProps["run"]} */
+    async function run(form, { signal }) {
         if (!form.has("bounds")) {
             throw new Error("Wait until the count is shown.");
         }
         // With the dry run's bounds, it takes the messages that were counted, and none that came since.
         const bounds = form.text("bounds") || undefined;
         const body = { ...bodyOf(filter, form.text("to"), form.has("accept_loss")), bounds };
-        const response = await change("POST", `${target}/replay`, body);
-        const { replayed, skipped, unreadable, missed, warning = "" } = await response.json();
+        const answer = await change("POST", `${target}/replay`, body, signal);
         onDone?.();
-        const left = skipped + unreadable + missed;
-        const rest = left > 0 ? ` Could not copy ${plural(left, "message")}.` : "";
-        return `Replayed ${plural(replayed, "message")}.${rest} ${warning}`.trim();
+        const left = answer.skipped + answer.unreadable + answer.missed;
+        const details = left > 0 ? [`Could not copy ${plural(left, "message")}.`] : [];
+        return { text: `Replayed ${plural(answer.replayed, "message")}.`, details };
     }
     return (
-        <Action label={label} title={`Replay ${what}?`} verb="Replay" run={run}>
+        <Action label={label} title={`Replay ${what}?`} verb="Replay" run={run} stopped={STOPPED}>
             <p>Consumers get a copy of each, with the header x-replayed-from. The originals stay.</p>
             <FilterSummary filter={filter} />
             <Plan {...{ target, filter, isLog }} />

@@ -3,12 +3,12 @@ import { useEffect, useRef, useState } from "react";
 import { count, plural } from "../format.js";
 import { isReplayable, planReplay, replayPart } from "../replay_plan.js";
 import { collect, COLLECTED_MAX } from "../search.js";
-import { Action } from "../ui/action.jsx";
+import { Action, TYPING_PAUSE_MS } from "../ui/action.jsx";
 import { Field } from "../ui/form.jsx";
 import { Notice } from "../ui/layout.jsx";
 import { Shortfalls } from "./message_results.jsx";
 import { FilterSummary } from "./message_search.jsx";
-import { AcceptLoss, TYPING_PAUSE_MS } from "./replay.jsx";
+import { AcceptLoss, STOPPED } from "./replay.jsx";
 
 /** @typedef {import("../replay_plan.js").Part} Part */
 /** @typedef {import("../search.js").Search} Search */
@@ -107,9 +107,9 @@ function Plan({ vhost, messages, shown }) {
 
 /**
  * Replays one queue after another, and stops at the first that falls short of its plan.
- * @param {string} vhost @param {Shown} shown
+ * @param {string} vhost @param {Shown} shown @param {AbortSignal} signal
  */
-async function replayShown(vhost, { current }) {
+async function replayShown(vhost, { current }, signal) {
     const parts = current.parts?.filter((part) => part.planned > 0);
     if (current.hasRun) {
         throw new Error("This replay has run, and a second run would repeat its copies.");
@@ -119,39 +119,38 @@ async function replayShown(vhost, { current }) {
     }
     current.hasRun = true;
     let total = 0;
-    const warnings = [];
     for (const [i, part] of parts.entries()) {
         try {
-            const { replayed, lost = 0, warning = "" } = await replayPart(vhost, part);
+            const { replayed } = await replayPart(vhost, part, signal);
             if (replayed < part.planned) {
-                throw new Error(`Only ${count(replayed)} of ${count(part.planned)} were copied. ${warning}`);
+                throw new Error(`Only ${count(replayed)} of ${count(part.planned)} were copied.`);
             }
             total += replayed;
-            warnings.push(...(lost > 0 ? [warning] : []));
         } catch (failure) {
             const later = parts.slice(i + 1).map(({ queue }) => queue);
             const sentences = [
                 i > 0 && `Replayed ${plural(total, "message")} from ${plural(i, "queue")}.`,
-                ...warnings,
                 `Stopped at ${part.queue}: ${/** @type {Error} */ (failure).message}`,
                 later.length > 0 && `Nothing was replayed from ${later.join(", ")}.`,
             ];
             throw new Error(sentences.filter(Boolean).join("\n"));
         }
     }
-    return [`Replayed ${plural(total, "message")}.`, ...warnings].join(" ");
+    return `Replayed ${plural(total, "message")}.`;
 }
 
 /** @param {{vhost: string, messages: StoredMessage[], onDone: () => void}} props */
 export function ReplayTicked({ vhost, messages, onDone }) {
     const shown = useRef({});
-    async function run() {
-        const outcome = await replayShown(vhost, shown);
+    /** @type {import("../ui/action.jsx").ActionProps["run"]} */
+    async function run(_, { signal }) {
+        const outcome = await replayShown(vhost, shown, signal);
         onDone();
         return outcome;
     }
+    const title = "Replay the ticked messages?";
     return (
-        <Action label="Replay ticked" title="Replay the ticked messages?" verb="Replay" run={run}>
+        <Action label="Replay ticked" title={title} verb="Replay" run={run} stopped={STOPPED}>
             <Plan {...{ vhost, messages, shown }} />
         </Action>
     );
@@ -190,7 +189,13 @@ export function ReplayFound({ vhost, source, filter }) {
     const shown = useRef({});
     const title = "Replay the matches of all pages?";
     return (
-        <Action label="Replay matches" title={title} verb="Replay" run={() => replayShown(vhost, shown)}>
+        <Action
+            label="Replay matches"
+            title={title}
+            verb="Replay"
+            run={(_, { signal }) => replayShown(vhost, shown, signal)}
+            stopped={STOPPED}
+        >
             <FilterSummary filter={filter} />
             <PlanOfSearch {...{ vhost, source, shown }} />
         </Action>

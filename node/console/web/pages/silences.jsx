@@ -1,9 +1,10 @@
 // Silencing a finding, and the list of silences.
-import { change, path } from "../api.js";
+import { change, find, path } from "../api.js";
 import { localTime } from "../format.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Field, Select } from "../ui/form.jsx";
 import { Loaded } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
@@ -14,6 +15,40 @@ const DURATIONS = { "3600": "An hour", "86400": "A day", "604800": "A week", "":
 const silencePath = (check, vhost, name) =>
     name === undefined ? path`health/silences/${check}` : path`health/silences/${check}/${vhost}/${name}`;
 
+/** @typedef {Pick<Silence, "check" | "vhost" | "name">} Id */
+
+/** One that has expired silences nothing. @param {Id} id @returns {Promise<Silence | undefined>} */
+async function read({ check, vhost, name }) {
+    /** @type {Silence[]} */
+    const all = await find("health/silences");
+    const isHere = (/** @type {Silence} */ s) => s.name === name && (name === undefined || s.vhost === vhost);
+    return all.find((s) => !s.expired && s.check === check && isHere(s));
+}
+
+/** @param {import("../ui/form.jsx").Form} form @param {Id} id @param {{values?: Silence}} at */
+async function save(form, { check, vhost = "/", name }, { values }) {
+    const left = `${Math.max(1, Math.round(((values?.until ?? 0) - Date.now()) / 1000))}`;
+    await change("PUT", silencePath(check, vhost, name), {
+        for: form.text("for") === "unchanged" ? left : form.text("for") || undefined,
+        reason: form.text("reason") || undefined,
+        prefix: values?.prefix ? "true" : undefined,
+    });
+    return `Silenced ${check}.`;
+}
+
+/** @param {Silence} [present] */
+const terms = (present) => (
+    <>
+        <Select
+            label="How long"
+            name="for"
+            options={present?.until ? { ...DURATIONS, unchanged: `Until ${endOf(present)}` } : DURATIONS}
+            initial={present ? (present.until ? "unchanged" : "") : "86400"}
+        />
+        <Field label="Reason" name="reason" defaultValue={present?.reason} />
+    </>
+);
+
 /** @param {{finding: Finding}} props */
 export function SilenceFinding({ finding: { check, object } }) {
     const { vhosts } = useSession();
@@ -23,20 +58,23 @@ export function SilenceFinding({ finding: { check, object } }) {
         ...(object.name ? { object: `Only for the ${object.kind} ${object.name}` } : {}),
         check: "Everywhere",
     };
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const name = form.text("scope") === "object" ? object.name : undefined;
-        const body = { for: form.text("for") || undefined, reason: form.text("reason") || undefined };
-        await change("PUT", silencePath(check, vhost, name), body);
-        return `Silenced ${check}.`;
-    }
-    return (
-        <Action label="Silence" title={`Silence ${check}?`} run={run}>
+    /** @param {import("../ui/form.jsx").Form} form @returns {Id} */
+    const idOf = (form) => ({ check, vhost, ...(form.text("scope") === "object" && { name: object.name }) });
+    const fields = () => (
+        <>
             <p>This hides the finding from all users, from doctor, and from the metrics that alerts use.</p>
             <Select label="Where" name="scope" options={scopes} />
-            <Select label="How long" name="for" options={DURATIONS} initial="86400" />
-            <Field label="Reason" name="reason" />
-        </Action>
+            {terms()}
+        </>
+    );
+    return (
+        <Edit
+            noun="silence"
+            label="Silence"
+            title={`Silence ${check}?`}
+            verb="Silence"
+            {...{ idOf, read, fields, save }}
+        />
     );
 }
 
@@ -82,7 +120,14 @@ export function Silences() {
                         {
                             label: "",
                             isHidden: !may("administrator"),
-                            cell: (s) => <Unsilence silence={s} />,
+                            cell: (s) => (
+                                <>
+                                    {!s.expired && (
+                                        <Edit noun="silence" id={s} fields={terms} {...{ read, save }} />
+                                    )}
+                                    <Unsilence silence={s} />
+                                </>
+                            ),
                         },
                     ]}
                 />

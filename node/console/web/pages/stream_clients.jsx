@@ -1,10 +1,11 @@
 // The publishers and consumers of the stream protocol, and what a stream tracks for them.
-import { change, inVhost, path } from "../api.js";
+import { change, find, inVhost, path } from "../api.js";
 import { count } from "../format.js";
 import { usePoll } from "../poll.js";
 import { href } from "../router.js";
 import { useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Field } from "../ui/form.jsx";
 import { Card, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
 import { PagedTable, Table } from "../ui/table.jsx";
@@ -150,20 +151,40 @@ const trackedRows = ({ offsets, writers, lags, missed }) =>
             }),
     );
 
-/** @param {Named} stream */
-function SetOffset({ vhost, name }) {
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const body = { reference: form.text("reference"), offset: form.text("offset") };
-        await change("POST", path`queues/${vhost}/${name}/offsets`, body);
-        return `Stored the offset ${body.offset} for ${body.reference}.`;
+/** Adds a stored offset, or edits the one with this reference. @param {Named & {reference?: string}} props */
+function EditOffset({ vhost, name, reference }) {
+    /** @param {string} id @returns {Promise<number | undefined>} */
+    async function read(id) {
+        const offsets = (await find(path`stream/${vhost}/${name}/tracking?type=offset`))?.offsets ?? {};
+        return Object.hasOwn(offsets, id) ? offsets[id] : undefined;
     }
-    return (
-        <Action label="Set offset" title={`Set a stored offset of ${name}`} verb="Set" run={run}>
+    /** @param {import("../ui/form.jsx").Form} form @param {string} id */
+    async function save(form, id) {
+        const offset = form.text("offset");
+        await change("POST", path`queues/${vhost}/${name}/offsets`, { reference: id, offset });
+        return `Stored the offset ${offset} for ${id}.`;
+    }
+    const fields = (/** @type {number | undefined} */ present) => (
+        <>
             <p>Stop the consumer first. It reads the offset only when it starts, and overwrites it.</p>
-            <Field label="Reference" name="reference" required />
-            <Field label="Offset" name="offset" required hint="Clients go on with the message after it." />
-        </Action>
+            {present === undefined && <Field label="Reference" name="reference" required />}
+            <Field
+                label="Offset"
+                name="offset"
+                defaultValue={present?.toString()}
+                required
+                hint="Clients go on with the message after it."
+            />
+        </>
+    );
+    return (
+        <Edit
+            noun="offset"
+            id={reference}
+            name={`the offset of ${reference}`}
+            idOf={(form) => form.name("reference")}
+            {...{ read, fields, save }}
+        />
     );
 }
 
@@ -190,7 +211,7 @@ export function ClientsOfStream({ stream: { vhost, name } }) {
         <>
             <ClientsCard kind={PUBLISHERS} source={`stream/publishers/${own}?${order}`} without={STREAM} />
             <ClientsCard kind={CONSUMERS} source={`stream/consumers/${own}?${order}`} without={STREAM} />
-            <Card title="Tracking" action={<SetOffset vhost={vhost} name={name} />}>
+            <Card title="Tracking" action={<EditOffset vhost={vhost} name={name} />}>
                 <Loaded from={tracking}>
                     {(data) => (
                         <Table
@@ -206,7 +227,12 @@ export function ClientsOfStream({ stream: { vhost, name } }) {
                                 {
                                     label: "",
                                     cell: ({ behind, reference }) =>
-                                        behind && <DeleteOffset {...{ vhost, name, reference }} />,
+                                        behind && (
+                                            <>
+                                                <EditOffset {...{ vhost, name, reference }} />
+                                                <DeleteOffset {...{ vhost, name, reference }} />
+                                            </>
+                                        ),
                                 },
                             ]}
                         />

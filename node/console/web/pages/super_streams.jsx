@@ -1,29 +1,24 @@
 // Super streams and their partitions.
 import { change, inVhost, path } from "../api.js";
-import { atLeast, count, plural } from "../format.js";
+import { atLeast, count } from "../format.js";
+import { useSuperStreamKeys } from "../keys.js";
 import { usePoll } from "../poll.js";
 import { go, href } from "../router.js";
 import { useSession } from "../session.js";
-import { Action, Delete } from "../ui/action.jsx";
+import { Action } from "../ui/action.jsx";
 import { Field, Pairs, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded } from "../ui/layout.jsx";
+import { DeleteWithQueues } from "../ui/removal.jsx";
 import { Table } from "../ui/table.jsx";
+import { ChangeArguments } from "./queue_update.jsx";
 
 const KEYS_SHOWN = 8;
-const ARGUMENTS = {
-    "max-length-bytes": "number",
-    "max-age": "string",
-    "stream-max-segment-size-bytes": "number",
-    "stream-filter-size-bytes": "number",
-    "stream-initial-offset": "number",
-    "initial-cluster-size": "number",
-    "queue-leader-locator": "string",
-};
 
 function AddSuperStream() {
+    const known = useSuperStreamKeys();
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
-        await change("PUT", path`stream/super-streams/${form.text("vhost")}/${form.text("name")}`, {
+        await change("PUT", path`stream/super-streams/${form.text("vhost")}/${form.name("name")}`, {
             "partitions": form.text("partitions") || undefined,
             "binding-keys": form.text("keys") || undefined,
             "arguments": form.table("arguments"),
@@ -36,7 +31,7 @@ function AddSuperStream() {
             <VhostSelect />
             <Field label="Partitions" name="partitions" type="number" min={1} hint="Or give binding keys." />
             <Field label="Binding keys" name="keys" hint="One for each partition, separated by commas." />
-            <Pairs label="Arguments" name="arguments" known={ARGUMENTS} />
+            <Pairs label="Arguments" name="arguments" known={known} />
         </Action>
     );
 }
@@ -111,14 +106,15 @@ export function SuperStreamPage({ names: [vhost, name = ""] }) {
     const target = path`stream/super-streams/${vhost}/${name}`;
     /** @type {import("../poll.js").Polled<SuperStream>} */
     const polled = usePoll(target);
+    const names = [...new Set(polled.data?.partitions.map((partition) => partition.name))];
     return (
         <>
             <Heading title={name} back={["super-streams", "Super streams"]} note={`In vhost ${vhost}`}>
+                {polled.data && <ChangeArguments vhost={vhost} names={names} of={name} />}
                 {polled.data && (
-                    <Delete what={name} target={target} after={() => go("super-streams")}>
-                        This deletes its exchange and {plural(polled.data.partitions.length, "stream")} with
-                        all messages. It cannot be undone.
-                    </Delete>
+                    <DeleteWithQueues what={name} target={target} after={() => go("super-streams")}>
+                        <p>Its exchange goes, with every stream that is bound to it. It cannot be undone.</p>
+                    </DeleteWithQueues>
                 )}
             </Heading>
             <Loaded from={polled}>{(data) => <Partitions superStream={data} />}</Loaded>

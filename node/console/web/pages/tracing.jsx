@@ -1,9 +1,10 @@
-import { change, path, request } from "../api.js";
+import { change, find, path, request } from "../api.js";
 import { bytes, count, duration } from "../format.js";
 import { usePoll } from "../poll.js";
 import { saveFile } from "../save_file.js";
 import { useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Field, Select, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
@@ -36,41 +37,94 @@ function EventTable({ rows }) {
     return <Table columns={columns} rows={rows} identify={(row) => [row.node]} empty="No node answered." />;
 }
 
-/** @param {{nodes: string[]}} props */
-function StartTrace({ nodes }) {
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const [node, vhost, format] = ["node", "vhost", "format"].map((name) => form.text(name));
-        if ((format === "firehose") !== (form.text("name") === "")) {
-            throw new Error("A trace into a file needs a name, and the firehose has none.");
-        }
-        const target =
-            format === "firehose"
-                ? path`tracing/${node}/${vhost}`
-                : path`traces/node/${node}/${vhost}/${form.text("name")}`;
-        const fields = ["format", "pattern", "routing_key", "user", "max_payload_bytes", "expires"];
-        await change("PUT", target, Object.fromEntries(fields.map((name) => [name, form.text(name)])));
-        return "Started the trace.";
+/** @typedef {Pick<Trace, "node" | "vhost" | "name">} Id */
+/** @typedef {Pick<Trace, "format" | "expires_at"> & Partial<Trace>} Settings */
+
+const FORMATS = { firehose: "The exchange amq.rabbitmq.trace", text: "A text file", json: "A JSON file" };
+
+/** @param {Id} id */
+const targetOf = ({ node, vhost, name }) =>
+    name ? path`traces/node/${node}/${vhost}/${name}` : path`tracing/${node}/${vhost}`;
+
+/** @param {Id} id @returns {Promise<Settings | undefined>} */
+async function read(id) {
+    /** @type {Trace[]} */
+    const all = await find("tracing");
+    const trace = all.find((other) => targetOf(other) === targetOf(id));
+    return trace && { format: trace.format, expires_at: trace.expires_at, ...filterOf(trace) };
+}
+
+/** @param {import("../ui/form.jsx").Form} form @returns {Id} */
+function idOf(form) {
+    if ((form.text("format") === "firehose") !== (form.text("name") === "")) {
+        throw new Error("A trace into a file needs a name, and the firehose has none.");
     }
-    const formats = { firehose: "The exchange amq.rabbitmq.trace", text: "A text file", json: "A JSON file" };
+    return { node: form.text("node"), vhost: form.text("vhost"), name: form.name("name") };
+}
+
+/** @param {import("../ui/form.jsx").Form} form @param {Id} id @param {{values?: Settings}} at */
+async function save(form, id, { values }) {
+    const fields = ["pattern", "routing_key", "user", "max_payload_bytes", "expires"];
+    const typed = Object.fromEntries(fields.map((name) => [name, form.text(name)]));
+    await change("PUT", targetOf(id), { format: values?.format ?? form.text("format"), ...typed });
+    return values ? "Saved the trace." : "Started the trace.";
+}
+
+/** @param {Settings} [present] */
+function filterFields(present) {
+    const end = present?.expires_at;
+    const left = end && Math.max(1, Math.round((Date.parse(end) - Date.now()) / 1000));
     return (
-        <Action label="Start trace" verb="Start" run={run}>
-            <Select label="Node" name="node" options={nodes} hint="It sees only the clients of this node." />
-            <VhostSelect />
-            <Select label="Copy to" name="format" options={formats} />
-            <Field label="File name" name="name" hint="Files need the plugin rabbitmq_tracing." />
-            <Field label="Pattern" name="pattern" defaultValue="#" hint="publish.EXCHANGE or deliver.QUEUE" />
-            <Field label="Routing key pattern" name="routing_key" />
-            <Field label="User" name="user" />
-            <Field label="Bytes of each body" name="max_payload_bytes" type="number" min={0} />
-            <Field label="Seconds until it ends" name="expires" type="number" min={1} defaultValue={600} />
-        </Action>
+        <>
+            <Field
+                label="Pattern"
+                name="pattern"
+                defaultValue={present?.pattern ?? "#"}
+                hint="publish.EXCHANGE or deliver.QUEUE"
+            />
+            <Field label="Routing key pattern" name="routing_key" defaultValue={present?.routing_key} />
+            <Field label="User" name="user" defaultValue={present?.user} />
+            <Field
+                label="Bytes of each body"
+                name="max_payload_bytes"
+                type="number"
+                min={0}
+                defaultValue={present?.max_payload_bytes}
+            />
+            <Field
+                label="Seconds until it ends"
+                name="expires"
+                type="number"
+                min={1}
+                defaultValue={present ? left : 600}
+            />
+        </>
     );
 }
 
+/** @param {{nodes: string[]}} props */
+function StartTrace({ nodes }) {
+    const fields = () => (
+        <>
+            <Select label="Node" name="node" options={nodes} hint="It sees only the clients of this node." />
+            <VhostSelect />
+            <Select label="Copy to" name="format" options={FORMATS} />
+            <Field label="File name" name="name" hint="Files need the plugin rabbitmq_tracing." />
+            {filterFields()}
+        </>
+    );
+    const words = { label: "Start trace", title: "Start a trace", verb: "Start" };
+    return <Edit noun="trace" {...words} {...{ idOf, read, fields, save }} />;
+}
+
+/** @param {{trace: Id}} props */
+const EditTrace = ({ trace }) => (
+    <Edit noun="trace" id={trace} fields={filterFields} {...{ read, save }} />
+);
+
 /** @param {{trace: Trace}} props */
 function StopTrace({ trace: { node, vhost, name } }) {
-    const target = name ? path`traces/node/${node}/${vhost}/${name}` : path`tracing/${node}/${vhost}`;
+    const target = targetOf({ node, vhost, name });
     return (
         <Action
             label="Stop"
@@ -107,7 +161,15 @@ function Traces({ nodes }) {
         { label: "Traced", isNumber: true, cell: (row) => count(row.traced) },
         { label: "Dropped", isNumber: true, cell: (row) => count(row.dropped) },
         { label: "Last error", cell: (row) => row.last_error },
-        { label: "", cell: (row) => <StopTrace trace={row} /> },
+        {
+            label: "",
+            cell: (row) => (
+                <>
+                    {row.format !== "tail" && <EditTrace trace={row} />}
+                    <StopTrace trace={row} />
+                </>
+            ),
+        },
     ];
     return (
         <Card title="Traces" action={<StartTrace nodes={nodes} />}>
@@ -126,7 +188,7 @@ function Traces({ nodes }) {
 }
 
 /** @param {string} target @param {string} name */
-async function save(target, name) {
+async function download(target, name) {
     saveFile(await (await request("GET", target)).blob(), name);
     return `Downloaded ${name}.`;
 }
@@ -144,7 +206,7 @@ function TraceFiles({ node }) {
             label: "",
             cell: ({ name }) => (
                 <>
-                    <Action label="Download" title={`Save ${name}?`} run={() => save(target(name), name)}>
+                    <Action label="Download" title={`Save ${name}?`} run={() => download(target(name), name)}>
                         <p>The file holds the contents of messages, so keep it safe.</p>
                     </Action>{" "}
                     <Delete what={name} target={target(name)}>

@@ -1,60 +1,64 @@
-import { change, path, request, requireUnused } from "../api.js";
+import { change, find, path } from "../api.js";
 import { useSession } from "../session.js";
-import { Action, Delete } from "../ui/action.jsx";
-import { Field } from "../ui/form.jsx";
+import { Delete } from "../ui/action.jsx";
+import { Edit } from "../ui/edit.jsx";
+import { Check, Field } from "../ui/form.jsx";
 import { Badges, Heading } from "../ui/layout.jsx";
 import { PagedTable } from "../ui/table.jsx";
 
-/**
- * A user that is written without a password loses it, so an edit sends its hash back.
- * @param {string} name
- */
-async function storedPassword(name) {
-    const { password_hash, hashing_algorithm } = await (await request("GET", path`users/${name}`)).json();
-    return { password_hash, hashing_algorithm };
-}
+/** @typedef {User & {password_hash: string, hashing_algorithm: string}} StoredUser */
 
-/** Adds a user, or edits the given one. @param {{user?: User}} props */
-function EditUser({ user }) {
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const name = user?.name ?? form.text("name");
-        const password = form.text("password");
+/** @param {string} name @returns {Promise<StoredUser | undefined>} */
+const read = (name) => find(path`users/${name}?columns=name,tags,password_hash,hashing_algorithm`);
+
+/** Adds a user, or edits the one with this name. @param {{name?: string}} props */
+function EditUser({ name }) {
+    const isOwn = useSession().user === name;
+    /** @param {import("../ui/form.jsx").Form} form @param {string} user @param {{values?: StoredUser}} at */
+    async function save(form, user, { values }) {
+        const [password, tags] = [form.text("password"), form.words("tags", values?.tags)];
         if (password !== form.text("repeated")) {
             throw new Error("The two passwords differ.");
         }
-        if (!user) {
-            await requireUnused(path`users/${name}`);
+        if (isOwn && !tags.includes("administrator") && !form.has("resign")) {
+            throw new Error("You would lose your own tag administrator. Tick the box if you mean that.");
         }
-        const credentials = password ? { password } : await storedPassword(name);
-        await change("PUT", path`users/${name}`, { tags: form.words("tags"), ...credentials });
-        return user ? `Saved ${name}.` : `Added ${name}. Give it permissions next.`;
+        // A user that is written without a password loses it, so an edit sends its hash back.
+        const { password_hash, hashing_algorithm } = values ?? {};
+        const credentials = password ? { password } : { password_hash, hashing_algorithm };
+        await change("PUT", path`users/${user}`, { tags, ...credentials });
+        return values ? `Saved ${user}.` : `Added ${user}. Give it permissions next.`;
     }
-    return (
-        <Action
-            label={user ? "Edit" : "Add user"}
-            title={user ? `Edit ${user.name}` : "Add a user"}
-            verb="Save"
-            tone={user ? undefined : "primary"}
-            run={run}
-        >
-            {!user && <Field label="Name" name="name" required />}
+    const fields = (/** @type {StoredUser | undefined} */ present) => (
+        <>
+            {!present && <Field label="Name" name="name" required />}
             <Field
                 label="Password"
                 name="password"
                 type="password"
                 autoComplete="new-password"
-                required={!user}
-                hint={user && "Leave it empty to keep the password."}
+                required={!present}
+                hint={present && "Leave it empty to keep the password."}
             />
             <Field label="Password again" name="repeated" type="password" autoComplete="new-password" />
             <Field
                 label="Tags"
                 name="tags"
-                defaultValue={user?.tags.join(", ")}
+                defaultValue={present?.tags.join(", ")}
                 hint="For the console: management, policymaker, monitoring or administrator."
             />
-        </Action>
+            {isOwn && <Check label="Give up my own tag administrator" name="resign" />}
+        </>
+    );
+    return (
+        <Edit
+            noun="user"
+            id={name}
+            name={name}
+            tone={name ? undefined : "primary"}
+            idOf={(form) => form.name("name")}
+            {...{ read, fields, save }}
+        />
     );
 }
 
@@ -69,9 +73,10 @@ export function UsersPage() {
             cell: (u) =>
                 !u.tags.includes("protected") && (
                     <>
-                        <EditUser user={u} />
+                        <EditUser name={u.name} />
                         <Delete what={`user ${u.name}`} target={path`users/${u.name}`}>
-                            Its permissions are removed and its connections are closed.
+                            Its permissions are removed. Its connections are closed, which deletes their
+                            exclusive queues.
                             {u.name === me && <b> This is you, so you will be logged out.</b>}
                         </Delete>
                     </>

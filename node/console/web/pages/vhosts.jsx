@@ -1,86 +1,95 @@
-import { change, path, requireUnused } from "../api.js";
+import { change, find, path } from "../api.js";
 import { atLeast } from "../format.js";
 import { useSampled } from "../history.js";
 import { href } from "../router.js";
 import { useQueueTypes, useSession } from "../session.js";
-import { Action } from "../ui/action.jsx";
 import { VhostCharts } from "../ui/chart.jsx";
+import { Edit } from "../ui/edit.jsx";
 import { Check, Field, Select } from "../ui/form.jsx";
 import { Badge, Badges, Heading, Loaded, Tiles } from "../ui/layout.jsx";
+import { DeleteWithQueues } from "../ui/removal.jsx";
 import { clusterRateColumn, PagedTable } from "../ui/table.jsx";
 
-/** Adds a vhost, or edits the given one. @param {{vhost?: Vhost}} props */
-function EditVhost({ vhost }) {
+const SETTINGS = "name,description,tags,default_queue_type,compatibility,protected_from_deletion";
+
+/** @param {Vhost} [vhost] */
+const compatibilityOf = (vhost) => String(vhost?.compatibility ?? "default");
+
+/** Adds a vhost, or edits the one with this name. @param {{name?: string}} props */
+function EditVhost({ name }) {
     const types = useQueueTypes().map((t) => t.name);
-    const type = types.find((t) => t === vhost?.default_queue_type);
-    const compatibility = String(vhost?.compatibility ?? "default");
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const name = vhost?.name ?? form.text("name");
-        if (!vhost) {
-            await requireUnused(path`vhosts/${name}`);
-        }
-        await change("PUT", path`vhosts/${name}`, {
+    /** @param {import("../ui/form.jsx").Form} form @param {string} vhost @param {{values?: Vhost}} at */
+    async function save(form, vhost, { values }) {
+        const [type, version] = [form.text("type"), form.text("version")];
+        await change("PUT", path`vhosts/${vhost}`, {
             description: form.text("description"),
-            tags: form.words("tags"),
+            tags: form.words("tags", values?.tags),
             protected_from_deletion: form.has("protected"),
-            ...(types.includes(form.text("type")) && { default_queue_type: form.text("type") }),
-            ...(form.text("version") !== compatibility && { compatibility: form.text("version") }),
+            // An unchanged value may be the node's default, which must not become the vhost's own.
+            ...(types.includes(type) && type !== values?.default_queue_type && { default_queue_type: type }),
+            ...(version !== compatibilityOf(values) && { compatibility: version }),
         });
-        return `Saved ${name}.`;
+        return `Saved ${vhost}.`;
+    }
+    /** @param {Vhost} [present] */
+    function fields(present) {
+        const type = types.find((t) => t === present?.default_queue_type);
+        return (
+            <>
+                {!present && <Field label="Name" name="name" required />}
+                <Field label="Description" name="description" defaultValue={present?.description} />
+                <Field
+                    label="Tags"
+                    name="tags"
+                    defaultValue={present?.tags?.join(", ")}
+                    hint="Separated by commas or blanks."
+                />
+                <Select
+                    label="Default queue type"
+                    name="type"
+                    initial={type}
+                    options={type ? types : ["as configured on the node", ...types]}
+                />
+                <Select
+                    label="Compatible with RabbitMQ"
+                    name="version"
+                    initial={compatibilityOf(present)}
+                    options={["default", "3", "4.2", "4"]}
+                />
+                <Check
+                    label="Protect it from deletion"
+                    name="protected"
+                    defaultChecked={present?.protected_from_deletion}
+                />
+            </>
+        );
     }
     return (
-        <Action
-            label={vhost ? "Edit" : "Add virtual host"}
-            verb="Save"
-            tone={vhost ? undefined : "primary"}
-            title={vhost ? `Edit ${vhost.name}` : "Add a virtual host"}
-            run={run}
-        >
-            {!vhost && <Field label="Name" name="name" required />}
-            <Field label="Description" name="description" defaultValue={vhost?.description} />
-            <Field
-                label="Tags"
-                name="tags"
-                defaultValue={vhost?.tags?.join(", ")}
-                hint="Separated by commas."
-            />
-            <Select
-                label="Default queue type"
-                name="type"
-                initial={type}
-                options={type ? types : ["as configured on the node", ...types]}
-            />
-            <Select
-                label="Compatible with RabbitMQ"
-                name="version"
-                initial={compatibility}
-                options={["default", "3", "4.2", "4"]}
-            />
-            <Check
-                label="Protect it from deletion"
-                name="protected"
-                defaultChecked={vhost?.protected_from_deletion}
-            />
-        </Action>
+        <Edit
+            noun="virtual host"
+            id={name}
+            name={name}
+            tone={name ? undefined : "primary"}
+            idOf={(form) => form.name("name")}
+            read={(vhost) => find(`${path`vhosts/${vhost}`}?columns=${SETTINGS}`)}
+            {...{ fields, save }}
+        />
     );
 }
 
 /** @param {{name: string}} props */
 function DeleteVhost({ name }) {
     /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
+    async function check(form) {
         if (form.text("name") !== name) {
             throw new Error("That is not the name of this virtual host.");
         }
-        await change("DELETE", path`vhosts/${name}`);
-        return `Deleted ${name}.`;
     }
     return (
-        <Action label="Delete" title={`Delete virtual host ${name}?`} tone="danger" run={run}>
-            <p>This discards all its queues, messages, exchanges and policies. It cannot be undone.</p>
+        <DeleteWithQueues what={`virtual host ${name}`} target={path`vhosts/${name}`} check={check}>
+            <p>This discards all its queues, exchanges and policies. It cannot be undone.</p>
             <Field label="Type its name to confirm" name="name" required />
-        </Action>
+        </DeleteWithQueues>
     );
 }
 
@@ -118,7 +127,7 @@ export function VhostsPage() {
             isHidden: !may("administrator"),
             cell: (v) => (
                 <>
-                    <EditVhost vhost={v} />
+                    <EditVhost name={v.name} />
                     <DeleteVhost name={v.name} />
                 </>
             ),

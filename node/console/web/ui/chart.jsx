@@ -2,7 +2,9 @@
 import { Chart, Filler, LinearScale, LineController, LineElement, PointElement, Tooltip } from "chart.js";
 import { useEffect, useRef } from "react";
 import { atLeast, bytes, count, duration, localTime } from "../format.js";
-import { chooseRange, CLIENT_RANGES, levels, markPartial, RANGES, rates, useRange } from "../history.js";
+import {
+    chooseRange, CLIENT_RANGES, levels, markPartial, RANGES, rates, stepMs, useRange,
+} from "../history.js";
 import { answerTimes, completeSince } from "../poll.js";
 import { useSession } from "../session.js";
 import { useTheme } from "../theme.js";
@@ -182,10 +184,12 @@ function Charts({ ranges, charts, since = 0 }) {
  */
 function rateChart(title, answer, owner, labels, since) {
     const all = Object.keys(labels).map((key) => rates(owner, key, answerTimes.get(answer)));
-    const zeros = (all.find((points) => points.length > 0) ?? []).map(({ x }) => ({ x, y: 0 }));
+    const zeros = (all.find((points) => points.length > 0) ?? []).map((point) => ({ ...point, y: 0 }));
+    // Without any counter there are no points, and the legend's 0 stands for the last step.
+    const isStepPartial = (answerTimes.get(answer) ?? Infinity) - stepMs() < since;
     const lines = Object.values(labels).map((label, i) => {
         const points = markPartial(all[i].length > 0 ? all[i] : zeros, since);
-        const isComplete = since !== Infinity && !points.at(-1)?.isPartial;
+        const isComplete = since !== Infinity && !(points.at(-1)?.isPartial ?? isStepPartial);
         return { label, points, value: points.at(-1)?.y ?? 0, isComplete };
     });
     return { title, lines };

@@ -1,10 +1,10 @@
 // The fields of a form, and reading their values.
-import { useId, useState } from "react";
+import { useEffect, useId, useRef, useState } from "react";
 import { LargeInteger, parseJson } from "../exact_json.js";
 import { text } from "../format.js";
 import { useSession } from "../session.js";
 
-/** @typedef {{id: number, key: string, value: string, type: string}} Pair */
+/** @typedef {{id: number, key: string, value: string, type: string, oldKey?: string}} Pair */
 
 /** @param {unknown} value */
 const kindOf = (value) => (value instanceof LargeInteger ? "number" : typeof value);
@@ -29,6 +29,17 @@ function valueOf({ key, value, type }) {
     return parsed;
 }
 
+/**
+ * A blank at either end cannot be seen, and would make a second object beside the one that was meant.
+ * @param {string} name
+ */
+export function checkedName(name) {
+    if (/^[\s\u200b]|[\s\u200b]$/.test(name)) {
+        throw new Error(`“${name}” begins or ends with a blank. Remove that.`);
+    }
+    return name;
+}
+
 export class Form {
     /** @param {HTMLFormElement} element */
     constructor(element) {
@@ -40,16 +51,40 @@ export class Form {
         return String(this.data.get(name) ?? "");
     }
 
+    /** The name of an object that may be created. @param {string} field */
+    name(field) {
+        return checkedName(this.text(field));
+    }
+
+    /** A whole number with all its digits. @param {string} name @returns {number} */
+    integer(name) {
+        const digits = this.text(name).replace(/^(-?)0+(?=\d)/, "$1");
+        if (!/^-?\d+$/.test(digits)) {
+            throw new Error(`Write ${digits || "each number"} as a whole number with all its digits.`);
+        }
+        return parseJson(digits, true);
+    }
+
+    /** A text that changes with every edit. */
+    content() {
+        return JSON.stringify([...this.data], (_, value) =>
+            value instanceof File ? [value.name, value.size, value.name && value.lastModified] : value,
+        );
+    }
+
     /** Whether a box is ticked. @param {string} name */
     has(name) {
         return this.data.has(name);
     }
 
-    /** The words of a field, between commas. @param {string} name */
-    words(name) {
+    /**
+     * The words of a field, between commas or blanks. A word that the field had at first stays whole.
+     * @param {string} name @param {string[]} [initial]
+     */
+    words(name, initial = []) {
         return this.text(name)
             .split(",")
-            .map((word) => word.trim())
+            .flatMap((part) => (initial.includes(part.trim()) ? [part.trim()] : part.split(/\s+/)))
             .filter(Boolean);
     }
 
@@ -60,7 +95,8 @@ export class Form {
         if (new Set(filled.map((pair) => pair.key).filter(Boolean)).size < filled.length) {
             throw new Error("Every value needs a name of its own.");
         }
-        return Object.fromEntries(filled.map((pair) => [pair.key, valueOf(pair)]));
+        const keyOf = (/** @type {Pair} */ { key, oldKey }) => (key === oldKey ? key : checkedName(key));
+        return Object.fromEntries(filled.map((pair) => [keyOf(pair), valueOf(pair)]));
     }
 }
 
@@ -111,34 +147,48 @@ export function Select({ label, name, hint, options, initial }) {
 /** @param {{fixed?: string}} props */
 export function VhostSelect({ fixed }) {
     const { vhost, vhosts } = useSession();
-    return <Select label="Virtual host" name="vhost" options={fixed ? [fixed] : vhosts} initial={vhost} />;
+    if (fixed) {
+        return <Field label="Virtual host" name="vhost" value={fixed} readOnly />;
+    }
+    return <Select label="Virtual host" name="vhost" options={vhosts} initial={vhost} />;
 }
 
 const TYPES = ["string", "number", "boolean", "JSON"];
 
 /**
- * Edits a table of typed values. `known` maps suggested names to their types.
- * @param {Labelled & {initial?: Table, known?: Record<string, string>}} props
+ * Edits a table of typed values. `known` has the names to suggest.
+ * @param {Labelled & {initial?: Table, known?: import("../keys.js").Keys}} props
  */
 export function Pairs({ label, name, initial = {}, known = {} }) {
     const listId = useId();
     const [rows, setRows] = useState(() =>
-        Object.entries(initial).map(([key, value], id) => ({
+        Object.entries(initial).map(([key, value], id) => /** @type {Pair} */ ({
             id,
             key,
+            oldKey: key,
             value: text(value),
             type: TYPES.includes(kindOf(value)) ? kindOf(value) : "JSON",
         })),
     );
     const edit = (/** @type {Pair} */ row, /** @type {Partial<Pair>} */ changes) =>
         setRows(rows.map((other) => (other === row ? { ...row, ...changes } : other)));
-    const typeOf = (/** @type {string} */ key) => (Object.hasOwn(known, key) ? { type: known[key] } : {});
+    const about = (/** @type {string} */ key) => (Object.hasOwn(known, key) ? known[key] : undefined);
+    const typeOf = (/** @type {string} */ key) => about(key) && { type: about(key)?.type };
+    // Adding or removing a row is an edit too, and the browser has no event for it.
+    const hidden = useRef(/** @type {HTMLInputElement | null} */ (null));
+    useEffect(() => void hidden.current?.dispatchEvent(new Event("input", { bubbles: true })), [rows]);
+    const adder = useRef(/** @type {HTMLButtonElement | null} */ (null));
+    /** @param {Pair} row */
+    function remove(row) {
+        setRows(rows.filter((other) => other !== row));
+        adder.current?.focus();
+    }
     const add = () =>
         setRows([...rows, { id: (rows.at(-1)?.id ?? 0) + 1, key: "", value: "", type: "string" }]);
     return (
         <fieldset>
             <legend>{label}</legend>
-            <input type="hidden" name={name} value={JSON.stringify(rows)} />
+            <input ref={hidden} type="hidden" name={name} value={JSON.stringify(rows)} />
             <datalist id={listId}>
                 {Object.keys(known).map((key) => (
                     <option key={key} value={key} />
@@ -157,9 +207,13 @@ export function Pairs({ label, name, initial = {}, known = {} }) {
                     <input
                         aria-label="Value"
                         placeholder="Value"
+                        list={`${listId}-${row.id}`}
                         value={row.value}
                         onChange={(e) => edit(row, { value: e.target.value })}
                     />
+                    <datalist id={`${listId}-${row.id}`}>
+                        {about(row.key)?.choices?.map((choice) => <option key={choice} value={choice} />)}
+                    </datalist>
                     <select
                         aria-label="Type"
                         value={row.type}
@@ -169,16 +223,12 @@ export function Pairs({ label, name, initial = {}, known = {} }) {
                             <option key={type}>{type}</option>
                         ))}
                     </select>
-                    <button
-                        type="button"
-                        aria-label={`Remove ${row.key}`}
-                        onClick={() => setRows(rows.filter((other) => other !== row))}
-                    >
+                    <button type="button" aria-label={`Remove ${row.key}`} onClick={() => remove(row)}>
                         ×
                     </button>
                 </div>
             ))}
-            <button type="button" onClick={add}>
+            <button ref={adder} type="button" onClick={add}>
                 Add entry
             </button>
         </fieldset>

@@ -1,6 +1,6 @@
 // The building blocks of a page.
-import { useEffect } from "react";
-import { text } from "../format.js";
+import { useEffect, useState } from "react";
+import { count, text } from "../format.js";
 import { href } from "../router.js";
 
 /** @typedef {{children?: React.ReactNode}} Parent */
@@ -88,6 +88,31 @@ export const Badges = ({ words }) => (
     </>
 );
 
+const ITEMS_AT_FIRST = 20;
+
+/**
+ * Nothing for an empty list.
+ * @template Item
+ * @param {{label: string, items: Item[], show: (item: Item) => React.ReactNode}} props
+ */
+export function LongList({ label, items, show }) {
+    const [showsAll, setShowsAll] = useState(false);
+    return items.length === 0 ? null : (
+        <ul className="lines" aria-label={label}>
+            {items.slice(0, showsAll ? Infinity : ITEMS_AT_FIRST).map((item, i) => (
+                <li key={i}>{show(item)}</li>
+            ))}
+            {items.length > ITEMS_AT_FIRST && (
+                <li>
+                    <button type="button" aria-expanded={showsAll} onClick={() => setShowsAll(!showsAll)}>
+                        {showsAll ? "Show fewer" : `Show all ${count(items.length)}`}
+                    </button>
+                </li>
+            )}
+        </ul>
+    );
+}
+
 const SHORT_NAME = 24;
 const NAME_ENDING = 10;
 
@@ -107,10 +132,11 @@ export function ShortName({ name, to }) {
 }
 
 const GOOD_STATES = ["running", "active", "leader", "follower", "following", "writer", "replica", "direct"];
+const BAD_STATES = ["down", "failing", "minority", "blocked", "stuck", "broken", "diverged"];
 
 /** @param {{state: string, title?: string}} props */
 export function State({ state, title }) {
-    const isBad = ["down", "failing", "minority", "blocked", "stuck", "broken", "diverged"].includes(state);
+    const isBad = BAD_STATES.includes(state) || state.endsWith(" alarm");
     const isGood = GOOD_STATES.includes(state);
     return (
         <span className={`state ${isGood ? "good" : isBad ? "bad" : "warn"}`} title={title}>

@@ -195,6 +195,7 @@ function Filter({ label, query, update }) {
  * @param {string} [props.sort] The first order.
  * @param {boolean} [props.hasFilter] By default, only a list that is ordered by name has one.
  * @param {string} [props.filterLabel]
+ * @param {boolean} [props.isWide] The filter also looks at other fields than the name.
  * @param {Choice[]} [props.choices]
  * @param {React.ReactNode} [props.tools] More controls for the toolbar.
  * @param {boolean} [props.isDense] Each row has one low line.
@@ -204,7 +205,7 @@ function Filter({ label, query, update }) {
  */
 export function PagedTable({
     source, fields = "", sort = "name", hasFilter = sort === "name", filterLabel = "Filter by name",
-    choices = [], tools, isDense = false, columns, identify, empty,
+    isWide = false, choices = [], tools, isDense = false, columns, identify, empty,
 }) {
     const [query, update] = useQuery();
     const search = new URLSearchParams({
@@ -214,6 +215,7 @@ export function PagedTable({
         ...query,
         page_size: `${PAGE_SIZE}`,
         columns: fields,
+        ...(isWide && { wide_search: "true" }),
     });
     /** @type {import("../poll.js").Polled<Page<Row>>} */
     const polled = usePoll(`${source}?${search}`);
