@@ -11,7 +11,6 @@ from stream_client import Code
 from stream_files import files, read_from, start
 from stream_testing import connect, new_stream
 from volumes import run
-from waiting import wait_until
 from warren import Cluster
 
 MIB = 1 << 20
@@ -39,8 +38,10 @@ def node():
 def test_a_replica_without_readers_does_not_fill_the_page_cache(node, batch):
     with connect(node) as client:
         new_stream(client)
-        write(client, 150, batch)
-    wait_until(lambda: cached_mib(node) < 80, "the older pages to go")
+        write(client, 200, batch)
+    # The newest 64 MiB may stay, and some more may be about to go. A wait would also pass on a machine that
+    # empties its cache by itself.
+    assert cached_mib(node) < 120
 
 
 def test_a_replica_keeps_what_a_paused_reader_will_need(node):
