@@ -1,4 +1,5 @@
 """The console shows what a change removes, replaces nothing unseen, and reports what was done."""
+import contextlib
 import json
 import re
 
@@ -674,20 +675,22 @@ def test_an_alarm_is_shown_on_the_map(page, cluster):
 
 
 def test_a_connection_on_a_frozen_node_is_not_reported_as_closed(page, api, cluster):
-    with cluster.connect("n3", heartbeat=0):
-        name, = [connection["name"] for connection in api.get("connections")]
-        page.open("connections", name)
-        page.find('//select[@aria-label="Refresh"]/option[.="Paused"]').click()
-        page.click("Close connection")
-        page.settle()
-        cluster.do("pause", "n3")
-        try:
-            page.confirm()
-            assert "Closed" not in page.text(".toasts")
-            page.see("no answer from n3@localhost", "dialog [role=alert]")
-        finally:
-            cluster.do("resume", "n3")
-            page.driver.execute_script("localStorage['warren.interval'] = 2")
+    held = cluster.connect("n3", heartbeat=0)
+    name, = [connection["name"] for connection in api.get("connections")]
+    page.open("connections", name)
+    page.find('//select[@aria-label="Refresh"]/option[.="Paused"]').click()
+    page.click("Close connection")
+    page.settle()
+    cluster.do("pause", "n3")
+    try:
+        page.confirm()
+        assert "Closed" not in page.text(".toasts")
+        page.see("no answer from n3@localhost", "dialog [role=alert]")
+    finally:
+        cluster.do("resume", "n3")
+        page.driver.execute_script("localStorage['warren.interval'] = 2")
+        with contextlib.suppress(pika.exceptions.AMQPError):  # The node may have closed it by now.
+            held.close()
     wait_until(lambda: all(node["running"] for node in api.get("nodes")))
 
 
