@@ -50,6 +50,7 @@ def lines_of(definitions):
                 continue
             row = {key: value for key, value in row.items() if key not in ("arguments_base64", "internal")}
             if section == "queues":
+                row.pop("default_engine", None)  # The import's own field.
                 row |= {"type": None, "arguments": {"x-queue-type": "classic"} | row["arguments"]}
             elif section == "vhosts":
                 row = {"name": row["name"]} | {key: row["metadata"].get(key) or None

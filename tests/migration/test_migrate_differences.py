@@ -8,7 +8,7 @@ import pytest
 
 from http_api import Api
 from waiting import wait_until
-from warren import Cluster
+from warren import AS_SHIPPED, Cluster
 
 
 @pytest.fixture(scope="module")
@@ -40,10 +40,10 @@ def migrate(source, single, request):
             self.end_headers()
             self.wfile.write(json.dumps(answer).encode())
 
-    def run(*options, **sections):
+    def run(*options, into=single, **sections):
         extra.update({key: [{"vhost": vhost, **row} for row in rows] for key, rows in sections.items()})
-        return single.ctl("n1", "migrate", "--from", f"http://guest:guest@127.0.0.1:{server.server_port}",
-                          "-p", vhost, "--keep-existing", *options, check=False)
+        return into.ctl("n1", "migrate", "--from", f"http://guest:guest@127.0.0.1:{server.server_port}",
+                        "-p", vhost, "--keep-existing", *options, check=False)
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as server:
         threading.Thread(target=server.serve_forever, args=(0.05,)).start()
@@ -60,6 +60,17 @@ def test_a_move_sets_the_profile_and_the_announced_version(migrate, single):
     assert migrate().returncode == 0
     assert Api(single).get(f"vhosts/{migrate.vhost}")["compatibility"] == 4.2
     assert Api(single).get("global-parameters/announced_version")["value"] == "4.2.5"
+
+
+def test_a_classic_queue_arrives_replicated_in_a_cluster(migrate):
+    queue = {"name": "orders", "durable": True, "auto_delete": False, "type": "classic",
+             "arguments": {"x-queue-type": "classic"}}
+    with Cluster(3, env=AS_SHIPPED) as cluster:
+        cluster.ctl("n1", "add_vhost", migrate.vhost)
+        cluster.ctl("n1", "set_permissions", "-p", migrate.vhost, "guest", ".*", ".*", ".*")
+        assert migrate(into=cluster, queues=[queue]).returncode == 0
+        row, = cluster.json("n1", "list_queues", "-p", migrate.vhost, "type", "members", "messages")
+        assert (row["type"], len(row["members"]), row["messages"]) == ("classic", 3, 3)
 
 
 def test_the_plan_compares_with_the_policy_that_the_source_reports(migrate, source):

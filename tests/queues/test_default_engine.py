@@ -200,6 +200,22 @@ def test_a_restore_does_not_replicate_what_was_on_one_node(cluster, without_key,
     assert shape(cluster, "q", "small") == SINGLE
 
 
+@pytest.mark.parametrize("version, kind", [("4.3.6", {"type": "classic", "arguments": CLASSIC}),
+                                           ("3.13.7", {"type": "rabbit_classic_queue", "arguments": {}})])
+def test_the_classic_queues_of_an_export_of_rabbitmq_count_as_having_no_type(cluster, without_key, tmp_path,
+                                                                             version, kind):
+    queues = {"plain": kind, "quorum": {"arguments": QUORUM},
+              "solo": {"type": "classic", "arguments": {"x-consensus-engine": "solo"}},
+              "unsynced": {"type": "classic", "arguments": {"x-queue-sync": "interval"}}}
+    file = tmp_path / "export.json"
+    file.write_text(json.dumps({"rabbit_version": version, "vhosts": [{"name": version}], "queues": [
+        {"vhost": version, "name": name, "durable": True, **queue} for name, queue in queues.items()]}))
+    for target, plain in (cluster, REPLICATED), (without_key, SINGLE):
+        target.ctl("n1", "import_definitions", file)
+        assert [shape(target, name, version) for name in queues] == [
+            plain, ("quorum", "raft", target.nodes), SINGLE, SINGLE]
+
+
 @pytest.mark.parametrize("entry", [{"default_engine": "follow"}, {"default_engine": 1},
                                    {"default_engine": "raft", "type": "stream"},
                                    {"default_engine": "raft", "durable": False}])
@@ -214,6 +230,25 @@ def test_a_standby_gives_each_copy_the_engine_of_its_original(cluster, without_k
             connection.channel().queue_declare("replicated", durable=True)
         pair.primary.queue("single", kind="classic")
         pair.follow()
+        assert shape(without_key, "replicated", pair.standby.vhost) == ("classic", "raft", 1)
+        assert shape(without_key, "single", pair.standby.vhost) == SINGLE
+
+
+def test_a_recovery_gives_each_queue_the_engine_that_it_has_on_the_former_primary(cluster, without_key):
+    with Pair(cluster, without_key) as pair:
+        pair.follow()
+        pair.line.cut()
+        pair.standby.await_state("down")
+        pair.promote("--force")
+        with pair.primary.connect() as connection:
+            connection.channel().queue_declare("replicated", durable=True)
+        pair.primary.queue("single", kind="classic")
+        for queue in "replicated", "single":
+            pair.primary.publish("", queue, b"uncopied")
+        pair.line.heal()
+        pair.primary.await_state("handed_over")
+        pair.standby.ctl("recover_standby")
+        assert pair.standby.counts() == {"replicated": 1, "single": 1}
         assert shape(without_key, "replicated", pair.standby.vhost) == ("classic", "raft", 1)
         assert shape(without_key, "single", pair.standby.vhost) == SINGLE
 

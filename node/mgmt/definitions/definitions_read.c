@@ -230,6 +230,9 @@ static bool prepare(json_t *document, const char *vhost, bool is_backup, json_t 
         }
     }
     old_entries_adapt(document, old_entries_expected(document), warnings);
+    if (old_entries_are_of_rabbitmq(document)) {
+        old_entries_leave_engine_open(document);
+    }
     return true;
 }
 

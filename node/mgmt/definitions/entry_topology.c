@@ -139,7 +139,7 @@ const char *entry_default_type(json_t *entry, struct broker_vhost *v, const char
     return is_implied ? queue_type_name(broker_queue_implied_type(q, type)) : default_type;
 }
 
-// An entry that names a type is never replicated by warren.default_engine, only by this field.
+// For an entry that names a type, only this field can choose an engine or ask for the configured one.
 static bool read_default_engine(json_t *entry, enum queue_type type, struct broker_queue_declare *d,
                                 struct buf *why)
 {
@@ -151,11 +151,16 @@ static bool read_default_engine(json_t *entry, enum queue_type type, struct brok
         d->default_engine = d->is_type_implied ? QUEUE_ENGINE_DEFAULT : QUEUE_ENGINE_SOLO;
         return true;
     }
+    if (type == queue_type_fallback() && strcmp(name, ENGINE_AS_CONFIGURED) == 0) {
+        d->is_type_implied = true;
+        return true;
+    }
     const bool ok = d->is_durable && type == queue_type_fallback() &&
                     queue_engine_parse(span_str(name), &d->default_engine) &&
                     queue_engine_fits(type, d->default_engine);
     if (!ok) {
-        buf_printf(why, "'" ENTRY_DEFAULT_ENGINE "' must be solo or raft, and needs a durable classic queue");
+        buf_printf(why, "'" ENTRY_DEFAULT_ENGINE "' must be solo, raft or " ENGINE_AS_CONFIGURED
+                        ", and needs a durable classic queue");
     }
     return ok;
 }

@@ -101,13 +101,17 @@ static json_t *argument_of(json_t *queue, const char *name)
     return json_object_get(json_object_get(queue, "arguments"), name);
 }
 
-static bool names_type_for(json_t *queue, const struct policy_key *key)
+static bool find_type(json_t *queue, enum queue_type *type)
 {
     const char *argument = text_at(json_object_get(queue, "arguments"), "x-queue-type");
+    return queue_type_parse(span_str(argument), type) ||
+           queue_type_parse(span_str(text_at(queue, "type")), type);
+}
+
+static bool names_type_for(json_t *queue, const struct policy_key *key)
+{
     enum queue_type type;
-    const bool is_named = queue_type_parse(span_str(argument), &type) ||
-                          queue_type_parse(span_str(text_at(queue, "type")), &type);
-    return is_named && policy_key_belongs_to(key, type);
+    return find_type(queue, &type) && policy_key_belongs_to(key, type);
 }
 
 int64_t old_entries_initial_offset(json_t *queue)
@@ -181,11 +185,36 @@ static void adapt_other(const struct place *at)
     }
 }
 
-bool old_entries_expected(json_t *document)
+static const char *version_of(json_t *document)
 {
     const char *key = json_object_get(document, "rabbit_version") ? "rabbit_version" : "rabbitmq_version";
-    const char *version = text_at(document, key);
+    return text_at(document, key);
+}
+
+bool old_entries_expected(json_t *document)
+{
+    const char *version = version_of(document);
     return version[0] != '\0' && strverscmp(version, "4.4") < 0;
+}
+
+bool old_entries_are_of_rabbitmq(json_t *document)
+{
+    return version_of(document)[0] != '\0' && strcmp(text_at(document, "product_name"), "Warren") != 0;
+}
+
+void old_entries_leave_engine_open(json_t *document)
+{
+    json_t *queues = json_object_get(document, "queues");
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        json_t *queue = json_array_get(queues, i);
+        enum queue_type type;
+        // Only a queue with one replica can confirm without a sync.
+        const char *sync = text_at(json_object_get(queue, "arguments"), "x-" POLICY_SYNC);
+        if (find_type(queue, &type) && type == queue_type_fallback() && strcmp(sync, "interval") != 0 &&
+            !entry_field(queue, ENTRY_DEFAULT_ENGINE)) {
+            json_object_set_new(queue, ENTRY_DEFAULT_ENGINE, json_string(ENGINE_AS_CONFIGURED));
+        }
+    }
 }
 
 void old_entries_adapt(json_t *document, bool is_old, json_t *warnings)

@@ -77,6 +77,7 @@ void importer_adapt_definitions(struct importer *im)
 {
     json_t *warnings = json_array();
     old_entries_adapt(im->schema.definitions, true, warnings);
+    old_entries_leave_engine_open(im->schema.definitions);
     for (size_t i = 0; i < json_array_size(warnings); i++) {
         importer_warn(im, "%s", json_string_value(json_array_get(warnings, i)));
     }
