@@ -245,7 +245,8 @@ static void sweep_end(struct sweep *s)
     struct buf warning = {0};
     if (s->short_queues.count > 0) {
         buf_printf(&warning, "these queues now have fewer replicas than they were declared with, and shrink adds none. "
-                             "Add replicas with grow or grow_to_count, and use decommission to move them instead:");
+                             "A classic queue gets them back by itself, on any node that is not in maintenance mode. "
+                             "For others, add replicas with grow or grow_to_count. Use decommission to move them instead:");
         queue_names_put(&s->short_queues, &warning);
     }
     mgmt_answer(s->request, json_pack("{s:i, s:o, s:[s, s, s, s], s:o, s:o*}", "exit", EXIT_OK, "banner", json_text(banner),
