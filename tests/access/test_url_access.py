@@ -153,6 +153,14 @@ def test_no_answer_names_anything_of_another_vhost(tenants, operations, tag):
                     assert "private" not in json.dumps(answer_to(tenants, f"shop-{tag}", request)), request
 
 
+@pytest.mark.parametrize("check", ["check_port_listener", "check_protocol_listener"])
+def test_a_failed_check_has_the_listeners_only_for_a_user_whose_overview_has_them(tenants, check):
+    for user, sees_them in [("shop-management", False), ("shop-monitoring", True)]:
+        assert bool(Api(tenants, login=f"{user}:{PASSWORD}").get("overview").get("listeners")) == sees_them
+        done = ctl_as(tenants, user, check, "1", "--formatter", "json")
+        assert done.returncode == 69 and ('"interface"' in done.stdout + done.stderr) == sees_them, done
+
+
 # ---- Patterns ----
 
 NEEDS = [
@@ -160,6 +168,7 @@ NEEDS = [
     ("read", ["peek", "private-quorum", "1"]), ("read", ["purge_queue", "private-classic"]),
     ("read", ["delete_messages", "private-quorum", "--all"]), ("read", ["redrive", "private-quorum"]),
     ("read", ["list_stream_tracking", "private-stream"]),
+    ("read", ["stream_status", "private-stream", "--tracking"]),
     ("read", ["reset_offset", "--stream", "private-stream", "--reference", "r"]),
     ("read", ["tail", "--exchange", "private-hash", "--duration", "1"]), ("read", ["backup", "-"]),
     ("write", ["publish", "private-quorum", "more"]), ("write", ["redrive", "private-quorum"]),
@@ -194,6 +203,13 @@ def test_a_topic_permission_holds_for_publishing_and_for_the_records_of_mqtt(ten
                   ["restore", tmp_path / "whole", "--keep-existing", "--no-links"]):
         done = ctl_as(tenants, "topical", "-p", "bank", *words)
         assert done.returncode != 0 and "topic permission" in done.stderr, done
+
+
+def test_a_publisher_cannot_name_another_user(tenants):
+    words = ["publish", "-p", "shop", "signed", "body", "--declare", "--properties"]
+    output(ctl_as(tenants, "shop-administrator", *words, '{"user_id": "shop-administrator"}'))
+    done = ctl_as(tenants, "shop-administrator", *words, '{"user_id": "private-app"}')
+    assert done.returncode == 65 and "user_id" in done.stderr, done
 
 
 @pytest.mark.parametrize("user", ["bank-management", "bank-administrator"])

@@ -212,8 +212,8 @@ static void check_listener(struct mgmt_request *r, const char *key, json_t *want
     conclude(r, is_open,
              is_open ? json_pack("{s:O, s:O*}", key, wanted, "protocols",
                                  is_port || !request_is_http(r) ? NULL : found)
-                     : json_pack("{s:O, s:O, s:O}", "missing", wanted, is_port ? "ports" : "protocols", found,
-                                 "listeners", all),
+                     : json_pack("{s:O, s:O, s:O*}", "missing", wanted, is_port ? "ports" : "protocols",
+                                 found, "listeners", request_has_access(r, MGMT_MONITORING) ? all : NULL),
              is_open ? json_sprintf("A listener for %s %s is running on node %s.", key, what, node_of(r))
                      : json_sprintf("No listener for %s %s is active on node %s. Found listeners %s: %s", key,
                                     what, node_of(r),

@@ -224,7 +224,9 @@ static void verb_stream_status(struct mgmt_request *r)
     }
     struct stream_topology topology;
     if (request_flag(r, "tracking")) {
-        stream_query_tracking(request_streams(r), stream, on_status_tracking, r);
+        if (request_require(r, ACCESS_READ, "queue", span_str(request_arg(r, 0)))) {
+            stream_query_tracking(request_streams(r), stream, on_status_tracking, r);
+        }
     } else if (!stream_topology(request_streams(r), stream, &topology) || topology.members_count == 0) {
         mgmt_stream_unavailable(r, RC_NO_QUORUM);
     } else {
