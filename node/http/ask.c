@@ -181,10 +181,33 @@ struct call {
     struct http_request *request;
     const struct http_config *config;
     const _Atomic bool *shared_has_left;
+    http_progress_fn *progress;
     http_answer_fn *next;
     const struct mgmt_op *op;
     json_t *operation, *answer;
 };
+
+// Posts arrive in order, so the call still exists when this does.
+struct progress_note {
+    struct call *call;
+    char *text;
+};
+
+static void on_progress_here(void *arg)
+{
+    struct progress_note *note = arg;
+    note->call->progress(note->call->request, note->text);
+    free(note->text);
+    free(note);
+}
+
+static void on_progress(void *ctx, const char *text)
+{
+    struct call *c = ctx;
+    struct progress_note *note = mem_alloc(sizeof(*note));
+    *note = (struct progress_note){c, mem_strndup(text, strlen(text))};
+    c->config->post_to_http(c->config->ctx, on_progress_here, note);
+}
 
 static void on_answer_here(void *arg)
 {
@@ -211,14 +234,22 @@ static void run(void *arg)
 {
     struct call *c = arg;
     json_t *operation = c->operation;  // The call may be gone when mgmt_run returns.
-    mgmt_run_watched(c->config->mgmt, operation, NULL, c->shared_has_left, on_answer, c);
+    mgmt_run_watched(c->config->mgmt, operation, c->progress ? on_progress : NULL, c->shared_has_left,
+                     on_answer, c);
     json_decref(operation);
 }
 
 void http_ask(struct http_request *r, json_t *operation, http_answer_fn *next)
 {
+    http_ask_watched(r, operation, NULL, next);
+}
+
+void http_ask_watched(struct http_request *r, json_t *operation, http_progress_fn *progress,
+                      http_answer_fn *next)
+{
     struct call *c = mem_alloc(sizeof(*c));
     *c = (struct call){.request = r, .config = r->server->config, .next = next, .operation = operation};
+    c->progress = progress;
     c->op = mgmt_op_find(json_string_value(json_object_get(operation, "verb")));
     c->shared_has_left = &r->client->shared_has_left;
     c->config->post_to_mgmt(c->config->ctx, run, c);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Reading a request and answering it.
 #include "node/http/request.h"
+#include "node/base/minmax.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/free_memory.h"
 #include "node/mgmt/json.h"
@@ -59,16 +60,13 @@ void http_set_header(struct http_request *r, const char *name, const char *value
     json_object_set_new(r->response_headers, name, json_text(value));
 }
 
-static void respond(struct http_request *r, unsigned status, const char *content_type, struct span body,
-                    bool is_constant)
+static void begin_response(struct http_request *r, unsigned status, const char *content_type,
+                           struct MHD_Response *response)
 {
     assert(r->status == 0);
+    assert(response);
     r->status = status;
-    r->response_bytes = body.len;
-    http_charge_answer(r, is_constant ? 0 : body.len);
-    r->response = MHD_create_response_from_buffer(
-        body.len, (void *)body.ptr, is_constant ? MHD_RESPMEM_PERSISTENT : MHD_RESPMEM_MUST_FREE);
-    assert(r->response);
+    r->response = response;
     if (content_type) {
         http_set_header(r, "Content-Type", content_type);
     }
@@ -78,7 +76,66 @@ static void respond(struct http_request *r, unsigned status, const char *content
     {
         MHD_add_response_header(r->response, name, json_string_value(value));  // It refuses line breaks.
     }
+}
+
+static void respond(struct http_request *r, unsigned status, const char *content_type, struct span body,
+                    bool is_constant)
+{
+    const enum MHD_ResponseMemoryMode mode = is_constant ? MHD_RESPMEM_PERSISTENT : MHD_RESPMEM_MUST_FREE;
+    begin_response(r, status, content_type,
+                   MHD_create_response_from_buffer(body.len, (void *)body.ptr, mode));
+    r->response_bytes = body.len;
+    http_charge_answer(r, is_constant ? 0 : body.len);
     http_accept(r);
+}
+
+// The daemon calls this whenever it could send more of a response in parts.
+static ssize_t give_unsent(void *ctx, uint64_t position, char *to, size_t max)
+{
+    struct http_request *r = ctx;
+    (void)position;
+    const size_t len = min_u64(max, r->unsent.len - r->unsent_at);
+    if (len > 0) {
+        memcpy(to, r->unsent.ptr + r->unsent_at, len);
+        r->unsent_at += len;
+    } else if (r->is_unfinished) {
+        r->is_suspended = true;
+        MHD_suspend_connection(r->connection);
+    } else {
+        return MHD_CONTENT_READER_END_OF_STREAM;
+    }
+    return (ssize_t)len;
+}
+
+void http_respond_part(struct http_request *r, const char *content_type, struct span part)
+{
+    enum { BLOCK_BYTES = 16 << 10 };
+    if (!r->connection || r->client->shared_has_left || r->unsent_at < r->unsent.len) {
+        return;
+    }
+    if (!r->is_unfinished) {
+        begin_response(
+            r, 200, content_type,
+            MHD_create_response_from_callback(MHD_SIZE_UNKNOWN, BLOCK_BYTES, give_unsent, r, NULL));
+        r->is_unfinished = true;
+    }
+    r->unsent.len = r->unsent_at = 0;
+    buf_span_bytes(&r->unsent, part);
+    http_accept(r);
+}
+
+static void finish_parts(struct http_request *r, struct span body)
+{
+    r->is_unfinished = false;
+    r->response_bytes = body.len;
+    http_charge_answer(r, body.len);
+    if (r->connection) {
+        buf_span_bytes(&r->unsent, body);
+        bridge_enter(r->client->bridge, BRIDGE_ENDING, body.len);
+        http_accept(r);
+    }
+    free((void *)body.ptr);
+    http_free_if_ended(r);
 }
 
 void http_respond(struct http_request *r, unsigned status, const char *content_type, struct buf *body)
@@ -88,7 +145,11 @@ void http_respond(struct http_request *r, unsigned status, const char *content_t
         taken = buf_span(body);
         buf_init(body);
     }
-    respond(r, status, content_type, taken, false);
+    if (r->is_unfinished) {
+        finish_parts(r, taken);
+    } else {
+        respond(r, status, content_type, taken, false);
+    }
 }
 
 void http_respond_constant(struct http_request *r, const char *content_type, struct span body)

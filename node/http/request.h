@@ -24,7 +24,7 @@ enum http_stage {
 struct http_request {
     struct http_server *server;
     struct list link;
-    struct MHD_Connection *connection;
+    struct MHD_Connection *connection;  // NULL once the daemon has ended the request.
     struct http_client *client;
     struct client_peer peer;
     const char *method;  // HEAD is given as GET.
@@ -53,6 +53,9 @@ struct http_request {
     struct MHD_Response *response;
     uint64_t response_bytes;
     json_t *response_headers;
+    struct buf unsent;   // Of a response in parts, what the daemon has not taken yet,
+    size_t unsent_at;    // from this position on.
+    bool is_unfinished;  // Such a response has begun, and http_respond has not ended it.
 };
 
 const char *http_header(const struct http_request *r, const char *name);  // NULL if absent.
@@ -64,6 +67,10 @@ json_t *http_query_all(const struct http_request *r, const char *name);
 bool http_refuse_repeated(struct http_request *r, const char *name);
 // Drops the segments of `prefix`, such as "/a/b", from the front of the path. False if it has no such prefix.
 bool http_strip_prefix(struct http_request *r, const char *prefix);
+
+// Frees the request if it is answered and the daemon has ended it. Only the server and http_respond call
+// this.
+void http_free_if_ended(struct http_request *r);
 
 // ---- Going on ----
 
@@ -83,6 +90,10 @@ void operation_set(json_t *operation, const char *option, const char *value);  /
 // Runs an operation, which it takes. `next` borrows the answer, whether that is a success or not.
 typedef void http_answer_fn(struct http_request *r, json_t *answer);
 void http_ask(struct http_request *r, json_t *operation, http_answer_fn *next);
+// The same, but `progress` may be given the operation's lines of progress before `next` is called.
+typedef void http_progress_fn(struct http_request *r, const char *text);
+void http_ask_watched(struct http_request *r, json_t *operation, http_progress_fn *progress,
+                      http_answer_fn *next);
 
 // ---- Answers ----
 
@@ -90,6 +101,9 @@ void http_ask(struct http_request *r, json_t *operation, http_answer_fn *next);
 void http_set_header(struct http_request *r, const char *name, const char *value);
 // Takes the content of `body`, which may be NULL.
 void http_respond(struct http_request *r, unsigned status, const char *content_type, struct buf *body);
+// Begins an answer with status 200, or adds to it. http_respond must follow, and adds only its body then. A
+// part is left out if the client has not taken the previous one, or has gone.
+void http_respond_part(struct http_request *r, const char *content_type, struct span part);
 // Answers 200 without a copy of `body`, which must be valid for ever.
 void http_respond_constant(struct http_request *r, const char *content_type, struct span body);
 void http_respond_json(struct http_request *r, unsigned status, json_t *value);  // Takes the value.

@@ -29,6 +29,17 @@ static void respond(struct http_request *r, json_t *answer)
     http_respond(r, 200, OVER_URL_CONTENT_TYPE, &body);
 }
 
+static void send_progress(struct http_request *r, const char *text)
+{
+    json_t *progress = json_pack("{s:o}", "progress", json_text(text));
+    struct buf line = {0};
+    json_append_line(&line, progress);
+    http_set_header(r, "X-Accel-Buffering", "no");  // Otherwise nginx holds the lines back.
+    http_respond_part(r, OVER_URL_CONTENT_TYPE, buf_span(&line));
+    buf_deinit(&line);
+    json_decref(progress);
+}
+
 // Takes the refusal, which may be NULL. Returns whether it has answered.
 static bool refuse(struct http_request *r, json_t *refusal)
 {
@@ -68,7 +79,7 @@ static void run(struct http_request *r)
     }
     limit_timeout(r, request);
     http_set_header(r, OVER_URL_STARTED_HEADER, "yes");
-    http_ask(r, request, respond);
+    http_ask_watched(r, request, flag_at(request, "progress") ? send_progress : NULL, respond);
 }
 
 static void parse_file(struct http_request *r)

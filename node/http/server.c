@@ -2,7 +2,8 @@
 // Drives libmicrohttpd from the event loop, and takes each request through its stages (request.h).
 //
 // A connection is suspended whenever its request waits for worker 0. The daemon does not close a suspended
-// connection, which is what keeps a request alive until it is answered.
+// connection, which is what keeps a request alive until it is answered. Only a response in parts can lose its
+// connection earlier, and its request is then freed with the last part.
 #include "node/base/mem.h"
 #include "node/base/units.h"
 #include "node/http/request.h"
@@ -225,22 +226,16 @@ static enum MHD_Result on_request(void *ctx, struct MHD_Connection *c, const cha
     if (r->status == 0) {
         return suspend(r);
     }
-    bridge_enter(r->client->bridge, BRIDGE_ENDING, r->response_bytes);
+    bridge_enter(r->client->bridge, r->is_unfinished ? BRIDGE_WORKING : BRIDGE_ENDING, r->response_bytes);
     return MHD_queue_response(c, r->status, r->response);
 }
 
-static void on_completed(void *ctx, struct MHD_Connection *c, void **state,
-                         enum MHD_RequestTerminationCode why)
+void http_free_if_ended(struct http_request *r)
 {
-    (void)ctx;
-    (void)c;
-    (void)why;
-    struct http_request *r = *state;
-    if (!r) {
+    if (r->connection || r->is_unfinished) {
         return;
     }
     list_remove(&r->link);
-    bridge_enter(r->client->bridge, BRIDGE_IDLE, 0);
     assert(!r->charges.next);
     for (enum http_budget budget = 0; budget < HTTP_BUDGETS; budget++) {
         http_release(r, budget);
@@ -257,7 +252,22 @@ static void on_completed(void *ctx, struct MHD_Connection *c, void **state,
         MHD_destroy_response(r->response);
     }
     buf_deinit(&r->body);
+    buf_deinit(&r->unsent);
     free(r);
+}
+
+static void on_completed(void *ctx, struct MHD_Connection *c, void **state,
+                         enum MHD_RequestTerminationCode why)
+{
+    (void)ctx;
+    (void)c;
+    (void)why;
+    struct http_request *r = *state;
+    if (r) {
+        bridge_enter(r->client->bridge, BRIDGE_IDLE, 0);
+        r->connection = NULL;
+        http_free_if_ended(r);
+    }
 }
 
 // ---- The daemon ----
@@ -338,7 +348,10 @@ void http_server_destroy(struct http_server *s)
         if (r->fetch) {
             fetch_cancel(r->fetch);
         }
-        if (r->is_suspended || r->charges.next) {  // The daemon cannot stop with a suspended connection.
+        // The daemon cannot stop with a suspended connection.
+        if (r->is_unfinished) {
+            http_respond(r, 200, NULL, NULL);
+        } else if (r->is_suspended || r->charges.next) {
             http_fail(r, 503, "the node is stopping");
         }
     }

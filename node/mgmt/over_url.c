@@ -7,7 +7,7 @@
 
 // A field that an operation reads is closed until it is named here.
 static const char common_fields[] = "verb args options node body attachment columns query where whole_uris "
-                                    "check_permission stepwise resume";
+                                    "check_permission stepwise resume progress";
 // Only the operations of backup and restore read these, and all of those need the administrator tag.
 static const char backup_fields[] = "format queue queue_is_base64 type cut has_poison vhosts binding "
                                     "keeps_deadlines is_compared lists_skipped";

@@ -10,7 +10,7 @@ import pytest
 import sandbox
 from certificates import Identity
 from http_api import Api
-from over_url import CTL, PASSWORD, add_user, ctl, ctl_as, environment, output, url_of
+from over_url import CTL, PASSWORD, add_user, ctl, ctl_as, environment, output, post, url_of
 from running_ctl import RunningCtl
 from terminal import Terminal
 from tokens import EVERYTHING, Key
@@ -147,6 +147,31 @@ def test_a_change_of_many_steps_has_one_audit_line(cluster):
                 held = next(deliveries)[0]
             assert move.finish() == 0 and "Moved 30 messages." in move.lines, move.errors
     assert cluster.do("logs", "n1").stdout.count('move_messages "slow"') == 1
+
+
+def test_a_long_request_shows_its_progress_and_survives_the_end_of_either_side():
+    close = ["close_all_connections", "why", "--per-connection-delay", "600"]
+    with Cluster(1) as cluster:
+        add_user(cluster, "root", "administrator")
+        variables = {"WARREN_URL": url_of(cluster, "root"), "WARREN_PASSWORD": PASSWORD}
+        clients = [cluster.connect("n1") for _ in range(60)]
+        assert output(ctl(*close, "--limit", 3, **variables)).endswith("Closed 3 connections\n")
+        options = {"per-connection-delay": "600", "limit": "2"}
+        request = {"verb": close[0], "args": ["why"], "options": options}
+        for wants_progress in (True, False):
+            lines = post(cluster, "root", request | {"progress": wants_progress}).body.splitlines()
+            assert (len(lines) > 1, json.loads(lines[-1])["exit"]) == (wants_progress, 0)
+
+        with Terminal([CTL, *close], env=variables) as interrupted:
+            interrupted.see("Closed ", without=["status"])
+        cluster.ctl("n1", "close_all_connections", "the rest")
+        cluster.await_log("n1", '"why" --per-connection-delay "600": ok')
+
+        clients += [cluster.connect("n1") for _ in range(60)]
+        with Terminal([CTL, *close], env=variables) as cut:
+            cut.see("Closed ", without=["status"])
+            cluster.do("stop", "n1")
+            cut.see("restored")
 
 
 def test_a_backup_and_definitions_go_both_ways(cluster, tmp_path):

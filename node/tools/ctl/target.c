@@ -479,6 +479,7 @@ static json_t *ask_url(struct target *t, json_t *request, uint64_t timeout_ms)
     if (t->name) {
         json_object_set_new(request, "node", json_string(t->name));
     }
+    json_object_set_new(request, "progress", json_boolean(!t->command->is_quiet));
     json_t *answer = NULL;
     struct buf why = {0};
     begin_wait(t, request);

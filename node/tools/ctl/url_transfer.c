@@ -6,7 +6,9 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/version.h"
+#include "node/mgmt/fields.h"
 #include "node/mgmt/over_url.h"
+#include "node/tools/ctl/progress_line.h"
 #define CURL_DISABLE_TYPECHECK
 #include <curl/curl.h>
 #include <netinet/in.h>
@@ -103,9 +105,28 @@ static size_t on_header(const char *line, size_t size, size_t count, void *ctx)
     return size * count;
 }
 
+// Shows the first line of a response and removes it, if it is a whole line of progress.
+static bool take_progress(struct buf *response)
+{
+    if (!span_starts_with(buf_span(response), "{\"progress\":")) {
+        return false;
+    }
+    const struct span line = over_url_line(buf_span(response));
+    json_t *progress = line.ptr[line.len - 1] == '\n' ? over_url_decode(line) : NULL;
+    if (!progress) {
+        return false;
+    }
+    progress_line_report("%s", text_at(progress, "progress"));
+    json_decref(progress);
+    buf_consume(response, line.len);
+    return true;
+}
+
 static size_t on_data(const char *data, size_t size, size_t count, void *ctx)
 {
     buf_bytes(ctx, data, size * count);
+    while (take_progress(ctx)) {
+    }
     return size * count;
 }
 
