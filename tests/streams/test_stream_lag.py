@@ -139,6 +139,20 @@ def test_a_consumer_that_had_read_everything_has_missed_nothing_when_the_stream_
     wait_until(lambda: named(cluster, stream).get("idle") == "offset_passed", "the new message to expire")
 
 
+def test_a_consumer_that_stores_its_last_offset_after_the_stream_has_expired_has_no_lag(cluster, client):
+    """Many store every so many messages, and once more when they close."""
+    stream = new_stream(client, {"max-age": "1s"})
+    client.write(0, 1, [b"m"] * 10)
+    store(client, stream, closing=4, down=4)
+    wait_until(lambda: first_offset(cluster, stream) > 9, "the messages to expire")
+    store(client, stream, closing=9, down=8, new=9)
+    assert [lags(cluster, stream)[name] for name in ("closing", "new")] == [(0, 0), (0, 0)]
+    assert named(cluster, stream) == {"down": "offset_passed"}
+    client.write(0, 11, [b"later"])
+    assert lags(cluster, stream)["closing"][0] == 1
+    wait_until(lambda: named(cluster, stream).get("closing") == "offset_passed", "the new message to expire")
+
+
 def test_doctor_warns_before_the_limit_on_age_passes_an_offset(cluster, client):
     stream = new_stream(client)
     client.write(0, 1, [b"m"] * 10)

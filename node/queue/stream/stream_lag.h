@@ -3,7 +3,8 @@
 //
 // Storing an offset takes up an offset, so a consumer that has read everything is still short of the log's
 // end, and of its start once the messages have expired. The lag therefore counts up to the last message. And
-// the leader notes where the consumers that had read everything go on (TRACKING_RESUME).
+// the leader notes where the consumers that had read everything go on (TRACKING_RESUME), and which offsets
+// before a new segment hold no message, for those that store later.
 #pragma once
 #include "node/queue/stream/stream_tracking.h"
 

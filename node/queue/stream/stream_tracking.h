@@ -22,8 +22,8 @@ enum tracking_kind {
     // The rest needs FEATURE_STORED_OFFSET_LAGS. No message lies between a reference's stored offset and this
     // one. It goes when that offset changes.
     TRACKING_RESUME = 5,
-    TRACKING_RESUMES_FROM = 6,  // The offset of the first segment that began with those, under an empty key.
-    TRACKING_DELETION = 7,      // The reference's stored offset is deleted. It is only a change, never state.
+    TRACKING_LAG_NOTE = 6,  // An offset that counts for the lag of every reference (stream_lag.c).
+    TRACKING_DELETION = 7,  // The reference's stored offset is deleted. It is only a change, never state.
     TRACKING_KINDS,
 };
 
