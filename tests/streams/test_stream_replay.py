@@ -2,6 +2,7 @@
 import os
 import random
 import re
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -73,6 +74,40 @@ def test_readers_get_chunks_of_any_size_from_any_offset_and_node(cluster):
             assert read_from(cluster, node, stream, len(messages) - offset, offset) == messages[offset:]
         over_amqp = amqp_read(cluster, "n3", stream, len(messages))
     assert [body for _, body in over_amqp] == [body for _, body in messages]
+
+
+def test_readers_catch_up_with_a_stream_that_is_being_written(cluster):
+    """Writes change between the page cache and past it as the readers come, fall behind and catch up."""
+    choose = random.Random(2)
+    sizes = [choose.choice((10, 70_001, 300_003, 900_007)) for _ in range(240)]
+    stream, messages = fill(cluster, sizes[:120], {"stream-max-segment-size-bytes": 20_000_000})
+    messages += [(offset, choose.randbytes(sizes[offset])) for offset in range(120, len(sizes))]
+    with ThreadPoolExecutor(len(NODES)) as pool, connect(cluster) as client:
+        assert client.declare_publisher(0, stream) == Code.OK
+        readers = []
+        for offset, body in messages[120:]:
+            if offset % 40 == 0:
+                readers.append(pool.submit(read_from, cluster, NODES[len(readers)], stream, len(messages)))
+            client.write(0, offset, [body])
+        assert [reader.result() == messages for reader in readers] == [True] * len(NODES)
+
+
+def test_what_retention_or_a_deletion_has_removed_does_not_come_from_the_shared_reads(single):
+    stream, messages = fill(single, [200_000] * 60, {"stream-max-segment-size-bytes": 1_000_000})
+    restart(single)
+    with connect(single) as other:
+        assert other.subscribe(0, stream, "next") == Code.OK  # Reads are kept only beside another reader.
+        assert read_from(single, "n1", stream, len(messages)) == messages
+        single.ctl("n1", "set_policy", "short", stream, '{"max-length-bytes": 6000000}')
+        # Each try also keeps the cached reads from expiring.
+        wait_until(lambda: read_from(single, "n1", stream, 1, 0)[0][0] > 20, "retention")
+    with connect(single) as client:
+        assert client.delete(stream) == Code.OK
+        assert client.create(stream) == Code.OK
+        assert client.declare_publisher(0, stream) == Code.OK
+        client.write(0, 1, [b"new"])
+    assert read_from(single, "n1", stream, 1) == [(0, b"new")]
+    wait_until(lambda: charged(single) == 0, "the cached chunks to be freed")
 
 
 def test_a_damaged_chunk_that_is_read_ahead_comes_from_another_replica(cluster):
