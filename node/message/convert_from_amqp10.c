@@ -103,10 +103,12 @@ static void take_stream_property(struct conversion *c, struct span key, const st
     }
 }
 
-// A name that begins with "x-" belongs among the annotations, where the broker's own are guarded.
+// A name that begins with "x-" belongs among the annotations, where the broker's own are guarded. So do
+// further routing keys, which are checked against the publisher's permissions only as x-cc.
 static void take_nested_header(struct conversion *c, struct span key, const struct amqp10_value *v)
 {
-    if (!span_starts_with(key, "x-")) {
+    if (!span_starts_with(key, "x-") && !span_equal(key, span_str("CC")) &&
+        !span_equal(key, span_str("BCC"))) {
         take_application_property(c, key, v);
     }
 }

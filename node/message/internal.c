@@ -21,6 +21,7 @@ static const char *const closed_to_consumers[] = {
     "x-death", "x-opt-deaths", "x-first-death-", "x-last-death-", "x-acquired-count", "x-delivery-count",
     // Properties that another protocol has no field for.
     "x-basic-", "x-message-id", "x-correlation-id", "x-reply-to-topic", "x-mqtt-topic",
+    "x-opt-nested-headers",
     // Interceptors.
     "x-routed-by", "x-opt-rabbitmq-received-time", "x-opt-mqtt-client-id",
     // Links.

@@ -22,6 +22,7 @@ ORIGINAL = "x-opt-warren-original"
 # As a stream keeps an MQTT message (docs/internals/formats.md), with a payload of its own.
 OWN_HEADER = struct.pack("<BBIQQQQH", 1, 0, 0, 0, 0, 0, 0, 4) + b"door"
 FORGERY = {("symbol", ORIGINAL): struct.pack("<BI", 2, len(OWN_HEADER)) + OWN_HEADER + b"\1forged"}
+NESTED = ("symbol", "x-opt-nested-headers")
 KEPT = {("symbol", "x-kept"): "yes"}
 PLAIN = amqp10.section("data", b"true")
 FORGED = amqp10.section("message-annotations", FORGERY | KEPT) + PLAIN
@@ -80,6 +81,26 @@ def test_a_consumer_cannot_write_what_the_broker_says_about_a_message(site, clie
     client.settle(client.receive(), "modified", False, False, {("symbol", n): "forged" for n in names} | KEPT)
     annotations = split(client.receive().message)[1]
     assert annotations[b"x-kept"] == b"yes" and b"forged" not in annotations.values()
+
+
+def test_a_consumer_cannot_add_headers_through_the_annotation_for_nested_ones(site, client):
+    site.queue("added", dead_letter_exchange="", dead_letter_routing_key="added-dead")
+    site.queue("added-dead")
+    client.publish(client.sender("/queues/added"), PLAIN)
+    client.flow(client.receiver("/queues/added"), 0, 1)
+    client.settle(client.receive(), "modified", False, True, {NESTED: {"tenant": "forged"}} | KEPT)
+    [(_, properties, _)] = site.take("added-dead", b"true")
+    assert properties.headers["x-kept"] == "yes" and "forged" not in str(properties.headers)
+
+
+def test_nested_headers_bring_no_routing_keys_and_no_reserved_names(site, client):
+    """A link would route by CC and BCC, which nobody has checked against the publisher's permissions."""
+    site.queue("nested")
+    nested = {"CC": ["other"], "BCC": ["other"], ORIGINAL: ["forged"], "x-death": [{}], "kept": ["yes"]}
+    annotations = amqp10.section("message-annotations", {NESTED: nested})
+    client.publish(client.sender("/queues/nested"), annotations + PLAIN)
+    [(_, properties, _)] = site.take("nested", b"true")
+    assert properties.headers == {"kept": ["yes"]}
 
 
 @pytest.mark.parametrize("entry", [simple_entry(FORGED), sub_batch([FORGED])], ids=["message", "sub-batch"])
