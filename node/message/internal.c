@@ -5,6 +5,7 @@
 // publish what they have received. The broker keeps its own record of those. A consumer may write none of
 // them, because the message is somebody else's.
 #include "node/message/internal.h"
+#include "node/message/original.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/frame.h"
 #include "proto/amqp10/sections.h"
@@ -168,6 +169,10 @@ bool message_remove_internal(enum message_part part, struct span *bytes, struct 
         break;
     case MESSAGE_PART_AMQP10:
         has_removed = find_suspect_annotations(*bytes, &annotations) && filter_amqp10(*bytes, storage);
+        break;
+    case MESSAGE_PART_STREAM_ENTRY:
+        has_removed = find_suspect_annotations(*bytes, &annotations) && !original_is_proved(*bytes) &&
+                      filter_amqp10(*bytes, storage);
         break;
     case MESSAGE_PART_SUB_BATCH:
         has_removed = may_have_internal(*bytes) && filter_sub_batch(*bytes, storage);

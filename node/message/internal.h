@@ -5,9 +5,11 @@
 #include "node/base/buf.h"
 
 enum message_part {
-    MESSAGE_PART_HEADERS,    // A checked field table without its length.
-    MESSAGE_PART_AMQP10,     // An encoded AMQP 1.0 message. Other bytes are left as they are.
-    MESSAGE_PART_SUB_BATCH,  // A checked series of those, each behind its length (u32, big-endian).
+    MESSAGE_PART_HEADERS,  // A checked field table without its length.
+    MESSAGE_PART_AMQP10,   // An encoded AMQP 1.0 message. Other bytes are left as they are.
+    // The same for a stream. One that has come from a stream of Warren's keeps its original properties.
+    MESSAGE_PART_STREAM_ENTRY,
+    MESSAGE_PART_SUB_BATCH,  // A checked series of messages, each behind its length (u32, big-endian).
     MESSAGE_PART_OUTCOME,    // The annotations that a consumer adds, as valid entries of annotate.h.
 };
 

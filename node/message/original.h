@@ -27,3 +27,7 @@ bool original_read_properties(const struct amqp10_value *value, struct buf *stor
 // Whether an AMQP 0-9-1 consumer of a stream would get other properties than these without the annotation.
 // The header x-stream-offset, and the delivery mode 1 of a message that had none, do not count.
 bool original_is_needed(const struct content_properties *p);
+
+// stream_form.c. Whether a message from outside is exactly what a stream stores for the AMQP 0-9-1 properties
+// in its annotation. That then claims nothing which the rest of the message contradicts.
+bool original_is_proved(struct span stored);

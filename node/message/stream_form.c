@@ -7,6 +7,7 @@
 #include "node/base/limits.h"
 #include "node/message/convert_values.h"
 #include "node/message/header.h"
+#include "node/message/internal.h"
 #include "node/message/original.h"
 #include "proto/amqp10/sections.h"
 
@@ -221,4 +222,52 @@ bool message_keeps_properties(struct span stored)
     const bool is_kept = original_read_properties(&value, &storage, &p);
     buf_deinit(&storage);
     return is_kept;
+}
+
+// Another broker has checked only the user-id of the AMQP 1.0 properties.
+static bool may_be_published(const struct content_properties *p, const struct amqp10_value *properties)
+{
+    struct amqp10_value fields[AMQP10_USER_ID + 1];
+    amqp10_fields_read(properties, fields, AMQP10_USER_ID + 1);
+    struct table_value bcc;
+    struct span headers = p->headers;
+    struct buf rest = {0};
+    const bool has_internal = message_remove_internal(MESSAGE_PART_HEADERS, &headers, &rest);
+    buf_deinit(&rest);
+    return !has_internal && !table_find(p->headers, "BCC", &bcc) &&
+           (p->user_id.len == 0 || span_equal(fields[AMQP10_USER_ID].bytes, p->user_id));
+}
+
+static bool is_stored_as(struct span properties, struct span stored)
+{
+    struct convert_buffers buffers = {0};
+    struct convert_message m;
+    convert_from_amqp10(stored, span_str(""), 0, &buffers, &m);
+    m.header = properties;
+    struct buf again = {0};
+    struct message_stream_form form;
+    put_amqp09(&m, MESSAGE_STREAM_EXACT, &again, &form);
+    buf_span_bytes(&again, form.body);
+    const bool is_same = span_equal(buf_span(&again), stored);
+    buf_deinit(&again);
+    convert_buffers_deinit(&buffers);
+    return is_same;
+}
+
+bool original_is_proved(struct span stored)
+{
+    struct amqp10_sections sections;
+    if (amqp10_sections_read(stored, &sections) != RC_OK) {
+        return false;
+    }
+    const struct amqp10_value value = amqp10_find(&sections.annotations, CONVERT_ORIGINAL);
+    struct buf storage = {0};
+    struct original original;
+    struct content_properties p;
+    const bool is_proved = original_read(&value, &storage, &original) &&
+                           message_properties_parse(original.own_header, &p) == RC_OK &&
+                           may_be_published(&p, &sections.properties) &&
+                           is_stored_as(original.own_header, stored);
+    buf_deinit(&storage);
+    return is_proved;
 }

@@ -5,6 +5,7 @@ import re
 import time
 import uuid
 
+import pika
 import proton
 import pytest
 
@@ -142,6 +143,39 @@ def test_entries_move_unconverted_and_filters_still_find_them(s, other, warren, 
     assert {before[3], before[5]} <= set(messages(s, new, b"in 5", properties={"filter.0": "emea"}))
     with client_of(s, new) as client:
         assert way == "--to" or client.query_sequence("till", "log") == (Code.OK, 5)
+
+
+NESTED = {"timelimit": [None, 30], "stamps": {"tenant": ["a", "b"]}, "task": "jobs.add"}
+
+
+def append_nested(s, warren):
+    s.run("--from", "--definitions-only")
+    s.fill(warren, "log", "stream", [0])
+    with s.channel(warren) as channel:
+        channel.basic_publish("", "log", b"job", pika.BasicProperties(headers=NESTED))
+
+
+def headers_at(s, broker, offset):
+    with s.channel(broker) as channel:
+        channel.basic_qos(prefetch_count=1)
+        deliveries = channel.consume("log", arguments={"x-stream-offset": offset}, inactivity_timeout=LIMIT_S)
+        return next(deliveries)[1].headers
+
+
+def test_nested_headers_come_back_into_a_new_stream(s, other, warren):
+    append_nested(s, warren)
+    plan = s.run("--to")
+    assert plan["headers", "log", "warning"]["messages"] == 1
+    with s.channel(warren) as channel:
+        channel.queue_delete("log")
+    s.run("--from")
+    assert headers_at(s, warren, 1) == NESTED | {"x-stream-offset": 1}
+
+
+def test_nested_headers_need_the_flag_without_the_stream_plugin(s, warren):
+    append_nested(s, warren)
+    with s.edited_answers(overview=without_plugin):
+        assert s.run("--to", code=65)["headers", "log", "lose"]["messages"] == 1
 
 
 def test_a_filter_value_that_no_property_has_needs_the_flag_on_the_way_back(s, warren):

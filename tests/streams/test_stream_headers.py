@@ -12,6 +12,7 @@ from proton.utils import BlockingConnection
 from http_api import Api
 from mqtt_raw import Mqtt
 from shovels import ShovelSite
+from stream_client import simple_entry
 from stream_testing import amqp_read, amqp_write, connect
 from waiting import LIMIT_S, wait_until
 from warren import LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build, top
@@ -123,6 +124,19 @@ def test_the_javascript_stream_client_reads_such_a_message_and_one_from_mqtt(clu
         events = (json.loads(line) for line in reader.stdout if "ready" not in line)
         task, opened = next(events), next(events)
     assert (task["body"], task["properties"]["task"], opened["body"]) == ("job", "jobs.add", "open")
+
+
+def test_a_stream_client_passes_them_on_only_with_the_unchanged_message(cluster, stream):
+    with connect(cluster) as client:
+        client.subscribe(0, stream)
+        [(_, stored)] = client.next_chunk().messages
+        client.declare_publisher(0, stream)
+        changed = stored.replace(b"jobs.add", b"jobs.sub")
+        client.publish_entries(0, [(1, simple_entry(stored)), (2, simple_entry(changed))])
+        client.wait_confirms(2)
+    same, other = (properties.headers for properties, _ in amqp_read(cluster, "n3", stream, 2, 1))
+    assert same == HEADERS | {"x-stream-offset": 1}
+    assert other["task"] == "jobs.sub" and "stamps" not in other
 
 
 def test_browse_and_tail_show_them(cluster, stream):

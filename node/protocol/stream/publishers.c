@@ -310,7 +310,7 @@ static void reject(struct stream_client *c, const struct stream_command *command
 static void remove_internal(struct stream_wire_entry *e, struct buf *storage)
 {
     if (!e->is_batch) {
-        message_remove_internal(MESSAGE_PART_AMQP10, &e->body, storage);
+        message_remove_internal(MESSAGE_PART_STREAM_ENTRY, &e->body, storage);
     } else if (e->compression == STREAM_COMPRESSION_NONE &&
                message_remove_internal(MESSAGE_PART_SUB_BATCH, &e->body, storage)) {
         e->uncompressed_bytes = (uint32_t)e->body.len;

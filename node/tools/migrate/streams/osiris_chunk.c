@@ -85,7 +85,7 @@ bool osiris_entries_clean(struct span data, struct buf *to, struct buf *scratch)
             buf_u16be(to, e.records);
             buf_u32be(to, e.uncompressed_bytes);
         } else {
-            message_remove_internal(MESSAGE_PART_AMQP10, &e.body, scratch);
+            message_remove_internal(MESSAGE_PART_STREAM_ENTRY, &e.body, scratch);
         }
         buf_str32be(to, e.body);
     }

@@ -110,6 +110,7 @@ struct survey {
     uint64_t messages, bytes, gaps, compressed;
     uint64_t lowered;                // The messages that get a lower offset unless gaps are filled.
     uint64_t filters_in_properties;  // AMQP carries a filter value only in its annotation.
+    uint64_t with_original;          // Messages with properties that RabbitMQ's streams drop or change.
     uint64_t largest_entry, largest_body;
 };
 
@@ -123,6 +124,7 @@ static void survey_entry(void *ctx, uint64_t offset, const struct stream_wire_en
     s->bytes += entry.len;
     s->lowered += s->gaps > 0 ? e->records : 0;
     s->compressed += e->is_batch && e->compression != STREAM_COMPRESSION_NONE ? e->records : 0;
+    s->with_original += !e->is_batch && message_keeps_properties(e->body);
     struct span annotated;
     s->filters_in_properties +=
         filter &&
@@ -168,6 +170,7 @@ static bool foresee(struct stream_out *o, const struct survey *s, uint64_t witho
     o->fills_gaps = !why && s->gaps <= STREAM_GAPS_MAX;
     const uint64_t lowered = o->fills_gaps ? 0 : s->lowered, compressed = why ? s->compressed : 0;
     const uint64_t stored = o->fills_gaps ? 0 : json_array_size(o->here.offsets);
+    const uint64_t changed = why ? s->with_original : 0;
     without_filter += why ? s->filters_in_properties : 0;
     why = why ? why : "Warren's stream has left too many offsets unused, by retention or by storing offsets";
     json_t *text = json_sprintf(
@@ -179,10 +182,15 @@ static bool foresee(struct stream_out *o, const struct survey *s, uint64_t witho
     text = json_sprintf("compressed sub-batches stay in Warren: %s", why);
     losses_foresee(m, (struct loss){"compressed", o->stream, compressed, NULL}, json_string_value(text));
     json_decref(text);
+    text = json_sprintf("RabbitMQ drops or changes some of their headers or properties, such as arrays: %s",
+                        why);
+    losses_foresee(m, (struct loss){"headers", o->stream, changed, "message header table"},
+                   json_string_value(text));
+    json_decref(text);
     losses_foresee(m, (struct loss){"filters", o->stream, without_filter, "filter value"},
                    "Warren cannot tell RabbitMQ the values, so consumers with a filter will not get these "
                    "messages there");
-    return foresee_retention(m, o->stream) || lowered + stored + compressed + without_filter > 0;
+    return foresee_retention(m, o->stream) || lowered + stored + compressed + changed + without_filter > 0;
 }
 
 // Returns whether there is a loss.
@@ -204,6 +212,12 @@ static bool judge(struct stream_out *o, bool can_connect, bool *uses_protocol)
             "its messages are converted to AMQP 0-9-1, which lacks some properties of AMQP 1.0: %s", why);
         migration_report(m, "protocol", o->stream, "warning", PLAN_NO_COUNT, json_string_value(text));
         json_decref(text);
+    }
+    if (*uses_protocol && s.with_original > 0) {
+        migration_report(
+            m, "headers", o->stream, "warning", (int64_t)s.with_original,
+            "RabbitMQ's consumers do not get all of their headers and properties, such as arrays. Those "
+            "stay in an annotation, and come back with a copy into Warren");
     }
     if (o->here.sequences > 0 && s.messages > 0) {
         migration_report(

@@ -2,8 +2,10 @@
 // links: node/message proto/mqtt proto/amqp09 proto/amqp10 node/base
 // Tagged headers: their layout, what the broker reads and changes in them, and conversion.
 #include "node/base/base64.h"
+#include "node/message/internal.h"
 #include "node/message/message_amqp10.h"
 #include "node/message/mqtt_message.h"
+#include "node/message/original.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/sections.h"
 #include "tests/unit/suite.h"
@@ -207,6 +209,52 @@ static void use_in_every_way(struct span bytes)
     buf_deinit(&scratch);
 }
 
+// The stored form of `shown`, with an annotation that claims the properties `claimed`.
+static bool proves(const struct content_properties *shown, const struct content_properties *claimed)
+{
+    struct buf raw = {0}, raw_claimed = {0}, value = {0}, stored = {0};
+    message_properties_put(&raw, shown);
+    message_properties_put(&raw_claimed, claimed);
+    original_put(&value, &(struct original){.own_header = buf_span(&raw_claimed)}, MESSAGE_STREAM_EXACT);
+    const struct convert_message m = {span_str("x"), span_str("k"), buf_span(&raw), .body = span_str("body")};
+    struct span filter;
+    convert_to_amqp10_with(&m, buf_span(&value), &stored, &filter);
+    buf_span_bytes(&stored, m.body);
+    ck_assert(message_keeps_properties(buf_span(&stored)));
+    struct span entry = buf_span(&stored);
+    ck_assert(message_remove_internal(MESSAGE_PART_AMQP10, &entry, &value));
+    entry = buf_span(&stored);
+    const bool is_proved = !message_remove_internal(MESSAGE_PART_STREAM_ENTRY, &entry, &value);
+    ck_assert(message_keeps_properties(entry) == is_proved);
+    buf_deinit(&raw);
+    buf_deinit(&raw_claimed);
+    buf_deinit(&value);
+    buf_deinit(&stored);
+    return is_proved;
+}
+
+START_TEST(original_properties_from_outside_count_only_if_the_message_agrees)
+{
+    const struct content_properties honest = {.flags =
+                                                  PROPERTY_CLUSTER_ID | PROPERTY_USER_ID | PROPERTY_HEADERS,
+                                              .cluster_id = span_str("east"),
+                                              .user_id = span_str("app")};
+    ck_assert(proves(&honest, &honest));
+    struct content_properties forged = honest;
+    forged.user_id = span_str("admin");
+    ck_assert(!proves(&honest, &forged));
+    static const char *const names[] = {"tenant", "x-first-death-queue", "BCC", "x-opt-warren-original"};
+    for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
+        header.len = 0;
+        table_put_text(&header, names[i], "forged");
+        forged = honest;
+        forged.headers = buf_span(&header);
+        ck_assert(!proves(&honest, &forged));
+        ck_assert(proves(&forged, &forged) == (i < 2));
+    }
+}
+END_TEST
+
 // Headers are checked when they are published, but another node may send any bytes as one.
 START_TEST(a_damaged_header_from_a_peer_is_still_delivered)
 {
@@ -244,6 +292,7 @@ int main(void)
     tcase_add_test(c, a_message_from_a_stream_gets_its_properties_from_its_body);
     tcase_add_loop_test(c, a_stream_keeps_what_only_amqp_1_0_can_hold, 0, 2);
     tcase_add_loop_test(c, an_original_has_the_documented_layout_and_no_second_copy_of_the_same_body, 0, 2);
+    tcase_add_test(c, original_properties_from_outside_count_only_if_the_message_agrees);
     tcase_add_loop_test(c, a_damaged_header_from_a_peer_is_still_delivered, 0, 3);
     return suite_run("message_encoding", c);
 }
