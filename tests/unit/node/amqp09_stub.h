@@ -9,6 +9,7 @@
 #include "node/base/block.h"
 #include "node/base/minmax.h"
 #include "node/base/version.h"
+#include "node/broker/queue_defaults.h"
 #include "node/broker/policies/announced_version.h"
 #include "node/broker/policies/compatibility.h"
 #include "node/broker/nodes.h"
@@ -422,6 +423,11 @@ const char *broker_vhost_queue_type(const struct broker_vhost *v)
 {
     (void)v;
     return "quorum";
+}
+enum queue_type broker_queue_implied_type(const struct broker_queue *q, enum queue_type default_type)
+{
+    (void)q;
+    return default_type;
 }
 bool exchange_type_check_binding(enum exchange_type type, struct span key, struct span arguments,
                                  const enum queue_type *queue, struct buf *why)
