@@ -77,6 +77,15 @@ enum rc journal_segments_sync(struct disk *disk, struct map *segments, uint32_t 
 
 // ---- files ----
 
+enum rc journal_header_read(struct disk *disk, struct disk_file *f, struct journal_header_disk *out)
+{
+    const enum rc rc = chunk_file_read(disk, f, 0, out, sizeof(*out));
+    if (rc != RC_OK) {
+        *out = (struct journal_header_disk){0};
+    }
+    return unless_damaged(rc);
+}
+
 enum rc journal_clear(struct disk *disk, uint64_t sequence)
 {
     static const struct journal_header_disk empty;
@@ -85,7 +94,11 @@ enum rc journal_clear(struct disk *disk, uint64_t sequence)
     if (rc != RC_OK) {
         return rc == RC_NO_FILE ? RC_OK : rc;
     }
-    rc = chunk_file_write(disk, f, 0, span_of(&empty, sizeof(empty)));
+    struct journal_header_disk h;
+    rc = journal_header_read(disk, f, &h);
+    if (rc == RC_OK && memcmp(&h, &empty, sizeof(h)) != 0) {
+        rc = chunk_file_write(disk, f, 0, span_of(&empty, sizeof(empty)));
+    }
     rc = rc == RC_OK ? chunk_file_sync_open(disk, f) : rc;
     disk->close(f);
     return rc;
@@ -104,15 +117,13 @@ enum rc journal_remove(struct disk *disk, uint64_t older_sequence)
 static enum rc write_header(struct chunk_journal *j, struct disk_file *f, uint64_t salt, uint64_t *size_out)
 {
     struct disk *disk = j->config.disk;
-    struct journal_header_disk h = {.magic = JOURNAL_MAGIC,
-                                    .version = JOURNAL_VERSION,
-                                    .sequence = j->sequence + 1,
-                                    .salt = salt,
-                                    .generation = j->config.generation};
+    struct journal_header_disk h = {
+        .magic = JOURNAL_MAGIC, .version = JOURNAL_VERSION, .sequence = j->sequence + 1, .salt = salt};
     h.crc = journal_header_crc(&h);
     TRY(chunk_file_write(disk, f, 0, span_of(&h, sizeof(h))));
     TRY(disk->size(f, size_out));
-    return j->sequence >= JOURNAL_FILES ? RC_OK : disk->sync_dir(disk, CHUNK_ROOT);
+    const bool is_new = *size_out == sizeof(h);
+    return is_new ? disk->sync_dir(disk, CHUNK_ROOT) : RC_OK;
 }
 
 // The full file is synced here, so that a later sync of the next one covers all earlier marks.
@@ -137,6 +148,7 @@ static enum rc begin_file(struct chunk_journal *j)
         j->unsynced = j->segments;
         j->unsynced_pos = 0;
         j->full_sequence = j->sequence;
+        j->full_count = map_count(&j->segments);
         map_init_bytes(&j->segments);
         atomic_store_explicit(&j->shared_is_reclaiming, true, memory_order_relaxed);
     }
@@ -169,10 +181,16 @@ void chunk_journal_end(struct chunk_journal *j)
 
 // ---- records ----
 
-static enum rc write_zeros_ahead(struct chunk_journal *j)
+// The zeros also leave room to revoke each log's records, so that a log can be cut on a full disk.
+static enum rc make_room(struct chunk_journal *j, uint32_t bytes)
 {
     static const uint8_t zeros[ZEROS_BYTES];
-    const uint32_t until = j->end + j->config.file_bytes / ZEROS_AHEAD_PARTS;
+    const uint32_t revocations = j->full_count + map_count(&j->segments) + 1;
+    const uint32_t needed = j->end + bytes + (1 + revocations) * (uint32_t)sizeof(struct journal_record_disk);
+    if (needed <= j->zeroed) {
+        return RC_OK;
+    }
+    const uint32_t until = max_u32(needed, j->zeroed + j->config.file_bytes / ZEROS_AHEAD_PARTS);
     for (j->zeroed = max_u32(j->zeroed, j->end); j->zeroed < until;) {
         const uint32_t len = min_u32(ZEROS_BYTES - j->zeroed % ZEROS_BYTES, until - j->zeroed);
         TRY(chunk_file_write(j->config.disk, j->file, j->zeroed, span_of(zeros, len)));
@@ -190,19 +208,18 @@ static enum rc write_record(struct chunk_journal *j, struct journal_record_disk 
     r.synced = synced >> 32 == j->sequence ? (uint32_t)synced : 0;
     r.crc = journal_record_crc(&r, j->record + sizeof(r));
     memcpy(j->record, &r, sizeof(r));
-    if (j->end + bytes > j->zeroed) {
-        TRY(write_zeros_ahead(j));
-    }
     TRY(chunk_file_write(j->config.disk, j->file, j->end, span_of(j->record, bytes)));
     j->end += bytes;
     atomic_store_explicit(&j->shared_written, mark_of(j->sequence, j->end), memory_order_release);
     return RC_OK;
 }
 
+// A file that somebody has deleted counts as full, so that its segments are synced and the other one is used.
 static bool is_full(const struct chunk_journal *j)
 {
-    return j->end >=
-           j->config.file_bytes * min_u32(1 + map_count(&j->segments) / GROWTH_SEGMENTS, GROWTH_MAX);
+    const uint32_t growth = min_u32(1 + map_count(&j->segments) / GROWTH_SEGMENTS, GROWTH_MAX);
+    return j->end >= j->config.file_bytes * growth ||
+           j->sequence == atomic_load_explicit(&j->shared_missing, memory_order_relaxed);
 }
 
 struct chunk_journal_receipt chunk_journal_append(struct chunk_journal *j,
@@ -224,7 +241,7 @@ struct chunk_journal_receipt chunk_journal_append(struct chunk_journal *j,
         memcpy(j->record + sizeof(r) + r.len, write->iov[i].iov_base, write->iov[i].iov_len);
         r.len += (uint32_t)write->iov[i].iov_len;
     }
-    if (write_record(j, r) == RC_OK) {
+    if (make_room(j, r.len) == RC_OK && write_record(j, r) == RC_OK) {
         journal_segments_add(&j->segments, &r.segment);
         receipt.mark = mark_of(j->sequence, j->end);
     }
@@ -242,8 +259,12 @@ enum rc chunk_journal_sync(struct chunk_journal *j, uint64_t mark, uint64_t *byt
     assert(written >= mark);
     struct disk *disk = j->config.disk;
     struct disk_file *f;
-    TRY(disk->open(disk, journal_path(written >> 32), DISK_WRITE, &f));
-    const enum rc rc = chunk_file_sync_open(disk, f);
+    enum rc rc = disk->open(disk, journal_path(written >> 32), DISK_WRITE, &f);
+    if (rc == RC_NO_FILE) {
+        atomic_store_explicit(&j->shared_missing, written >> 32, memory_order_relaxed);
+    }
+    TRY(rc);
+    rc = chunk_file_sync_open(disk, f);
     disk->close(f);
     TRY(rc);
     if (disk_has_failed(disk)) {

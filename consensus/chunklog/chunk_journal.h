@@ -2,7 +2,7 @@
 // The journal lets the small writes of all streams of a node share one sync.
 //
 // Such a write goes to its segment as always, and a copy of it goes to the journal. One sync of the journal
-// then makes the writes of many logs durable. After a power loss, the copies are written to their segments
+// then makes the writes of many logs durable. At the next start, the copies are written to their segments
 // again before any log is opened. Nothing else reads the journal, and a write that it does not take is synced
 // in its own file. docs/internals/stream-internals.md has the format.
 //
@@ -18,7 +18,6 @@ struct chunk_journal;
 
 struct chunk_journal_config {
     struct disk *disk;
-    uint64_t generation;  // From chunk_boot_begin.
     uint64_t rng_seed;
     uint32_t file_bytes;  // A file is full at this size, or at up to 16 times that if many logs share it.
 };

@@ -9,9 +9,8 @@ enum { JOURNAL_FILES = 2, JOURNAL_VERSION = 1, JOURNAL_MAGIC = 0x4c4e4a57 };  //
 // It is all zeros in a file that holds nothing.
 struct journal_header_disk {
     uint32_t magic, version;
-    uint64_t sequence;    // Counts the files that this run has begun. It is odd for the second name.
-    uint64_t salt;        // Random. It tells the records from what an earlier use of the file has left.
-    uint64_t generation;  // Of the page cache that has the same writes in their segments.
+    uint64_t sequence;  // Counts the files that this run has begun. It is odd for the second name.
+    uint64_t salt;      // Random. It tells the records from what an earlier use of the file has left.
     uint32_t unused;
     uint32_t crc;  // Of the fields before it.
 };
@@ -44,6 +43,7 @@ struct chunk_journal {
     uint64_t sequence, salt;
     uint32_t end, zeroed;  // Of its records, and of the zeros that were written ahead of them.
     struct map segments;   // The set of struct journal_segment that it covers.
+    uint32_t full_count;   // Of the segments that the other file covered.
     uint8_t record[JOURNAL_RECORD_MAX];
 
     // These belong to the job that reclaims the other file, and otherwise to the write executor.
@@ -54,6 +54,7 @@ struct chunk_journal {
     _Atomic bool shared_is_reclaiming;  // Hands those three back (release, acquire).
     _Atomic uint64_t shared_written;    // A mark, stored after its write has returned (release, acquire).
     _Atomic uint64_t shared_synced;     // A mark that only rises (relaxed).
+    _Atomic uint64_t shared_missing;    // The sequence of a file that a sync did not find (relaxed).
     _Atomic uint32_t shared_overlaps;   // Syncs under way (relaxed).
 };
 
@@ -70,7 +71,9 @@ void journal_segments_add(struct map *segments, const struct journal_segment *se
 // Syncs up to `count` segments of the set from `*pos` on, and removes them from it.
 MUST_USE enum rc journal_segments_sync(struct disk *disk, struct map *segments, uint32_t *pos,
                                        uint32_t count);
-// Makes a file hold nothing, durably. An absent file is no error.
+// Gives zeros for a file that is too short to have a header, as a full disk leaves it.
+MUST_USE enum rc journal_header_read(struct disk *disk, struct disk_file *f, struct journal_header_disk *out);
+// Makes a file hold nothing, durably, and takes no space for that. An absent file is no error.
 MUST_USE enum rc journal_clear(struct disk *disk, uint64_t sequence);
 // Clears both files, the older one first, and gives their space back.
 MUST_USE enum rc journal_remove(struct disk *disk, uint64_t older_sequence);

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Moves what the last run has left in the journal into the segments, and removes the journal.
 //
-// If the page cache has survived, the segments have those bytes already and are only synced. Otherwise each
-// record is written to its place again, unless its log has revoked it. No file is created, so a segment that
-// retention or a deletion has removed stays away. An attempt that fails or is interrupted can be repeated.
+// Each record is written to its place again, unless its log has revoked it. That is done even if the kernel
+// has kept running, because a volume that was detached or restored from a snapshot has lost its cache too.
+// No file is created, so a segment that retention or a deletion has removed stays away. An attempt that fails
+// or is interrupted can be repeated.
 //
 // Records that do not verify are a torn end, unless a later one says that they had been synced. Then nobody
 // knows whose they were, so every log counts as incomplete until it has caught up with a leader.
@@ -15,7 +16,6 @@ enum { WINDOW_BYTES = 256 << 10 };  // Of a file, in memory at a time.
 
 struct replay {
     struct disk *disk;
-    uint64_t generation;
     struct journal_header_disk headers[JOURNAL_FILES];  // The older file's first. Zeros if it has nothing.
     uint64_t records;                                   // Counts those of this pass.
     struct map revoked;   // By replica id: the count of records at its last revocation.
@@ -23,8 +23,7 @@ struct replay {
     bool is_damaged;
 };
 
-typedef enum rc record_fn(struct replay *p, const struct journal_header_disk *h,
-                          const struct journal_record_disk *r, const uint8_t *bytes);
+typedef enum rc record_fn(struct replay *p, const struct journal_record_disk *r, const uint8_t *bytes);
 
 // ---- reading ----
 
@@ -37,8 +36,7 @@ static enum rc read_header(struct replay *p, uint64_t name, struct journal_heade
         return rc == RC_NO_FILE ? RC_OK : rc;
     }
     *exists = true;
-    size_t got;
-    rc = p->disk->read(f, 0, out, sizeof(*out), &got);
+    rc = journal_header_read(p->disk, f, out);
     p->disk->close(f);
     TRY(rc);
     if (out->magic == JOURNAL_MAGIC && out->crc == journal_header_crc(out)) {
@@ -75,9 +73,9 @@ static enum rc scan(struct replay *p, const struct journal_header_disk *h, struc
                 at = next != NULL ? min_size((size_t)(next - window), end) : end;
                 continue;
             }
-            p->is_damaged |= r.synced > first_gap && h->generation != p->generation;
+            p->is_damaged |= r.synced > first_gap;
             p->records++;
-            TRY(visit(p, h, &r, window + at + sizeof(r)));
+            TRY(visit(p, &r, window + at + sizeof(r)));
             at += sizeof(r) + r.len;
         }
     }
@@ -104,10 +102,9 @@ static enum rc each_record(struct replay *p, record_fn *visit)
 
 // ---- the two passes ----
 
-static enum rc note_revocation(struct replay *p, const struct journal_header_disk *h,
-                               const struct journal_record_disk *r, const uint8_t *bytes)
+static enum rc note_revocation(struct replay *p, const struct journal_record_disk *r, const uint8_t *bytes)
 {
-    (void)h, (void)bytes;
+    (void)bytes;
     if (r->segment.first_index == 0) {
         map_put(&p->revoked, r->segment.id.replica, (void *)(uintptr_t)p->records);
     }
@@ -132,14 +129,13 @@ static enum rc write_again(struct disk *disk, const struct journal_record_disk *
     return rc;
 }
 
-static enum rc apply(struct replay *p, const struct journal_header_disk *h,
-                     const struct journal_record_disk *r, const uint8_t *bytes)
+static enum rc apply(struct replay *p, const struct journal_record_disk *r, const uint8_t *bytes)
 {
     if (p->records <= (uintptr_t)map_get(&p->revoked, r->segment.id.replica)) {
         return RC_OK;
     }
     journal_segments_add(&p->segments, &r->segment);
-    return h->generation == p->generation ? RC_OK : write_again(p->disk, r, bytes);
+    return write_again(p->disk, r, bytes);
 }
 
 // ---- damage ----
@@ -209,7 +205,7 @@ enum rc chunk_journal_recover(struct chunk_journal *j)
     if (j->is_recovered) {
         return RC_OK;
     }
-    struct replay p = {.disk = j->config.disk, .generation = j->config.generation};
+    struct replay p = {.disk = j->config.disk};
     map_init_u64(&p.revoked);
     map_init_bytes(&p.segments);
     const enum rc rc = replay(&p);

@@ -57,7 +57,7 @@ def reboot(cluster, node):
 
 
 def lose_journal(cluster, node):
-    """After a reboot, the journal of a stopped node would undo what a test has done to the end of a segment."""
+    """The journal of a killed node would undo what a test has done to the end of a segment."""
     for path in Path(cluster.root, node, "streams").glob("journal-*"):
         path.unlink()
 

@@ -10,7 +10,7 @@ from http_api import Api
 from probe import CONFIRMED, REFUSED, publish_to_each, read_until
 from reshaping import QUORUM, STREAM, declare_on, forget, members, publish
 from stream_client import Code
-from stream_files import content_of, damage, file_with, read_from
+from stream_files import content_of, damage, file_with, lose_journal, read_from
 from stream_testing import connect
 from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
@@ -169,6 +169,7 @@ def test_a_damaged_replica_is_reported_until_it_is_repaired():
             cluster.do("kill", node)
         for node in ("n1", "n2"):
             damage(file_with(cluster, node, b"the damaged one"), b"the damaged one")
+            lose_journal(cluster, node)
         start(cluster, "n1", "n2")
         publish(cluster, "n1", "hit", ["after"])
         with connect(cluster) as client:

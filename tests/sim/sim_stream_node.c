@@ -373,7 +373,6 @@ void world_node_start(struct world_node *n)
     n->used = chunk_used_read(sim_disk_base(n->disk));
     n->journal =
         chunk_journal_create(&(struct chunk_journal_config){.disk = sim_disk_base(n->disk),
-                                                            .generation = n->generation,
                                                             .rng_seed = rng_next(&w->rng),
                                                             .file_bytes = 500u << world_range(w, 0, 6)});
     n->workers_count = (uint32_t)world_range(w, 1, WORLD_WORKERS_MAX);

@@ -10,7 +10,8 @@ import pytest
 from metrics import Scrape
 from probe import CONFIRMED, publish_to_each
 from stream_client import Code
-from stream_files import content_of, damage, file_with, files, open_stream_files, read_from, start
+from stream_files import (content_of, damage, file_with, files, lose_journal, open_stream_files, read_from,
+                          start)
 from stream_testing import NODES, connect, new_stream
 from waiting import wait_until
 from warren import Cluster
@@ -78,6 +79,7 @@ def test_a_chunk_that_is_damaged_on_all_replicas_is_given_up(cluster):
         cluster.do("kill", node)
     for node in NODES:
         damage_trailer(cluster, node, body(stream, 7))
+        lose_journal(cluster, node)
     start(cluster, *NODES)
     assert_goes_on_without(cluster, stream, 7)
 
@@ -136,6 +138,7 @@ def test_a_replica_that_drops_chunks_while_it_rebuilds_an_index_does_not_outvote
                 damage(index, index.read_bytes()[-3 * INDEX_RECORD_BYTES:])
             else:
                 index.unlink()
+        lose_journal(cluster, "n3")
         start(cluster, "n2", "n3")
         wait_until(lambda: logs(cluster, "n3").count("were dropped") == len(damaged), "the warnings", 20)
         time.sleep(2)  # Long enough for an election, which must not succeed.

@@ -24,7 +24,7 @@ def body(stream, number):
     return chance.randbytes(chance.choice(SIZES[stream]))
 
 
-def cut_power(cluster, volumes):
+def cut_power(cluster, volumes, is_rebooted=True):
     """The nodes are frozen first, so that none of them sees its disk fail."""
     for node in volumes:
         os.kill(cluster.pid(node), signal.SIGSTOP)
@@ -33,7 +33,8 @@ def cut_power(cluster, volumes):
     for node, volume in volumes.items():
         cluster.do("kill", node)
         volume.mount_again()
-        reboot(cluster, node)
+        if is_rebooted:
+            reboot(cluster, node)
 
 
 def check(cluster, confirmed):
@@ -91,6 +92,20 @@ def write(cluster, numbers):
         for publisher, stream in enumerate(SIZES):
             for number in numbers:
                 client.write(publisher, number, [body(stream, number)])
+
+
+@pytest.mark.parametrize("kind", ["ext4", "xfs"])
+def test_a_volume_that_loses_its_cache_without_a_reboot_loses_nothing_that_was_confirmed(kind):
+    with Cluster(1, CONF) as cluster, on_volumes(cluster, ["n1"], VOLUME_MIB, kind=kind) as volumes:
+        with open(volumes["n1"].path / "streams" / "boot", "rb") as boot:
+            os.fsync(boot.fileno())  # As the kernel does by itself after half a minute.
+        with connect(cluster) as client:
+            for stream in SIZES:
+                assert client.create(stream) == Code.OK
+        write(cluster, range(10))
+        cut_power(cluster, volumes, is_rebooted=False)
+        start(cluster, "n1")
+        check(cluster, dict.fromkeys(SIZES, 10))
 
 
 @pytest.mark.long

@@ -9,7 +9,7 @@ import pytest
 
 from reshaping import forget
 from stream_client import Code, Confirm
-from stream_files import content_of, damage, file_with, files, read_from, reboot, start
+from stream_files import content_of, damage, file_with, files, lose_journal, read_from, reboot, start
 from stream_testing import NODES, amqp_read, amqp_write, connect, leader_of, new_stream
 from waiting import wait_until
 from warren import Cluster, report_time
@@ -74,6 +74,7 @@ def test_a_damaged_chunk_is_read_from_another_replica_and_repaired(cluster):
     damaged = dict(zip(NODES, (expected[2], expected[2], expected[6]), strict=True))
     for node, data in damaged.items():
         damage(file_with(cluster, node, data), data)
+        lose_journal(cluster, node)
     start(cluster, *NODES)
     for node, data in damaged.items():
         assert bodies_on(cluster, node, stream, 10) == expected

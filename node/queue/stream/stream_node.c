@@ -35,7 +35,6 @@ struct stream_shared *stream_shared_create(const struct stream_shared_config *co
     n->generation = chunk_boot_begin(n->disk, config->boot_id, config->rng_seed);
     n->used = chunk_used_read(n->disk);
     n->journal = chunk_journal_create(&(struct chunk_journal_config){.disk = n->disk,
-                                                                     .generation = n->generation,
                                                                      .rng_seed = config->rng_seed,
                                                                      .file_bytes = JOURNAL_FILE_BYTES});
     return n;

@@ -7,7 +7,7 @@ from doctor import await_finding
 from standby_packets import ON_ONE_AND_THREE_NODES, PacketPair
 from standby_sites import nodes_of
 from stream_client import Code
-from stream_files import files, start
+from stream_files import files, lose_journal, start
 from waiting import wait_until
 
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": "5000"}
@@ -147,6 +147,7 @@ def test_offsets_that_the_primary_has_lost_stall_the_standby_until_a_recopy(pair
         for node in nodes_of(first_site):
             for segment in files(first_site, node):
                 segment.write_bytes(segment.read_bytes().partition(lost)[0])
+            lose_journal(first_site, node)
         start(first_site, *nodes_of(first_site))
         write(pair.primary, *replacements)
     pair.line.change = None

@@ -104,8 +104,8 @@ static inline void start(bool is_new)
     struct disk *disk = sim_disk_base(fx.disk);
     list_init(&fx.jobs);
     const uint64_t generation = chunk_boot_begin(disk, span_of(&fx.boot, sizeof(fx.boot)), rng_next(&fx.rng));
-    fx.journal = chunk_journal_create(&(struct chunk_journal_config){
-        disk, generation, ++fx.starts << 32, fx.journal_bytes > 0 ? fx.journal_bytes : 1});
+    fx.journal = chunk_journal_create(
+        &(struct chunk_journal_config){disk, ++fx.starts << 32, fx.journal_bytes > 0 ? fx.journal_bytes : 1});
     fx.store = chunk_store_create(&(struct chunk_store_config){.disk = disk,
                                                                .clock = &clock,
                                                                .write = &exec,

@@ -5,7 +5,7 @@
 #include "tests/unit/consensus/failing_disk.h"
 
 #define FIRST_FILE CHUNK_ROOT "/" CHUNK_JOURNAL_SECOND
-enum { LARGE_FILES = 1 << 20, SMALL_FILES = 1500, HEADER_BYTES = 40, RECORD_BYTES = 56 + CHUNK_BYTES };
+enum { LARGE_FILES = 1 << 20, SMALL_FILES = 1500, HEADER_BYTES = 32, RECORD_BYTES = 56 + CHUNK_BYTES };
 
 static void share(uint32_t journal_bytes, uint64_t seed)
 {
@@ -112,6 +112,38 @@ START_TEST(the_journal_brings_back_what_the_segment_has_lost)
     ck_assert(!sim_disk_exists(fx.disk, FIRST_FILE));
     restart(true);
     ck_assert_uint_eq(fx.status->last.index, 4);
+    assert_all_readable();
+    tear_down();
+}
+END_TEST
+
+// A volume can lose its cache while the kernel keeps running, and the boot file then shows nothing.
+START_TEST(the_journal_is_written_again_without_a_reboot)
+{
+    share(LARGE_FILES, 1);
+    ck_assert_int_eq(chunk_file_sync(sim_disk_base(fx.disk), (struct chunk_path){CHUNK_ROOT "/boot"}), RC_OK);
+    commit_singly(4, 1);
+    lose_power_and_all_but(1);
+    fx.boot--;
+    start(false);
+    ck_assert_uint_eq(fx.status->last.index, 4);
+    assert_all_readable();
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_file_that_is_deleted_while_in_use_is_replaced)
+{
+    share(LARGE_FILES, (uint64_t)_i);
+    commit_singly(2, 1);
+    struct disk *disk = sim_disk_base(fx.disk);
+    ck_assert_int_eq(disk->unlink(disk, FIRST_FILE), RC_OK);
+    commit_singly(3, 1);
+    pass_seconds(2);
+    commit_singly(8, 1);
+    ck_assert_uint_eq(fx.status->stored, 8);
+    restart(true);
+    ck_assert_uint_eq(fx.status->last.index, 8);
     assert_all_readable();
     tear_down();
 }
@@ -227,6 +259,37 @@ START_TEST(a_write_for_which_the_journal_has_no_room_is_synced_by_itself)
 }
 END_TEST
 
+// Retention frees nothing while a log is not open.
+START_TEST(a_log_opens_on_a_full_disk_that_has_left_a_file_without_a_header)
+{
+    share(LARGE_FILES, 1);
+    commit_through(1, 1);
+    sim_disk_set_budget(fx.disk, sim_disk_used(fx.disk) + CHUNK_BYTES + INDEX_RECORD_BYTES);
+    commit_through(2, 1);
+    ck_assert(sim_disk_exists(fx.disk, FIRST_FILE));
+    restart(false);
+    ck_assert_uint_eq(fx.status->last.index, 2);
+    tear_down();
+}
+END_TEST
+
+// Four records end where the zeros that were first written ahead do.
+START_TEST(a_log_is_cut_on_a_full_disk)
+{
+    share(LARGE_FILES, 1);
+    fx.data_bytes = LARGE_FILES / 8 / 4 - (RECORD_BYTES - DATA_BYTES);
+    for (uint64_t index = 1; index <= 6; index++) {
+        append_through(index, 1);
+        settle();
+    }
+    sim_disk_set_budget(fx.disk, sim_disk_used(fx.disk));
+    chunklog_cut(fx.log, 6);
+    settle();
+    ck_assert_uint_eq(fx.status->last.index, 5);
+    tear_down();
+}
+END_TEST
+
 // Damage in the last record cannot be told from a torn write.
 START_TEST(damage_to_what_was_synced_makes_the_log_incomplete)
 {
@@ -263,12 +326,16 @@ int main(void)
     tcase_add_loop_test(tc, the_small_writes_of_many_logs_take_one_sync, 0, 2);
     tcase_add_loop_test(tc, syncs_overlap_only_on_a_slow_disk, 0, 2);
     tcase_add_test(tc, the_journal_brings_back_what_the_segment_has_lost);
+    tcase_add_test(tc, the_journal_is_written_again_without_a_reboot);
+    tcase_add_loop_test(tc, a_file_that_is_deleted_while_in_use_is_replaced, 0, 4);
     tcase_add_loop_test(tc, a_power_loss_at_any_step_keeps_what_was_stored, 0, 150);
     tcase_add_test(tc, a_recovery_that_fails_at_any_call_is_repeated);
     tcase_add_loop_test(tc, chunks_that_were_cut_do_not_come_back, 0, 16);
     tcase_add_test(tc, segments_that_have_expired_do_not_come_back);
     tcase_add_test(tc, the_files_do_not_grow_with_what_is_written);
     tcase_add_loop_test(tc, a_write_for_which_the_journal_has_no_room_is_synced_by_itself, 0, 4);
+    tcase_add_test(tc, a_log_opens_on_a_full_disk_that_has_left_a_file_without_a_header);
+    tcase_add_test(tc, a_log_is_cut_on_a_full_disk);
     tcase_add_loop_test(tc, damage_to_what_was_synced_makes_the_log_incomplete, 0, 4);
     tcase_add_test(tc, records_are_found_throughout_a_large_file);
     return suite_run("journal", tc);
