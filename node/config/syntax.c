@@ -123,6 +123,14 @@ static const char *current_name(struct loader *l, const char *key)
     return key_canonical(key);
 }
 
+// The container image opens guest in this file, because a mount must be able to hide it. The file is read
+// after the main one, and must not undo what the user has chosen there.
+static bool yields_to_earlier(const struct loader *l, const char *key, const char *value, const char *origin)
+{
+    return strcmp(key, "warren.default_guest") == 0 && strcmp(value, "anywhere") == 0 &&
+           strstr(origin, "/conf.d/10-defaults.conf") && setting_find(l->config, key);
+}
+
 static enum rc parse_line(struct loader *l, const char *path, char *line, const char *origin)
 {
     if (strncmp(line, "include", 7) == 0 && isspace((unsigned char)line[7]) &&
@@ -151,8 +159,11 @@ static enum rc parse_line(struct loader *l, const char *path, char *line, const 
     if (is_long && !quoted) {
         return loader_fail(l, origin, "a value that starts with ''' must end with ''' at the end of a line");
     }
-    struct config_setting *s =
-        setting_put(l->config, current_name(l, key), quoted ? quoted : without_comment(value), origin);
+    const char *text = quoted ? quoted : without_comment(value);
+    if (yields_to_earlier(l, key, text, origin)) {
+        return RC_OK;
+    }
+    struct config_setting *s = setting_put(l->config, current_name(l, key), text, origin);
     s->is_bare = !quoted;
     s->is_literal = false;
     return RC_OK;

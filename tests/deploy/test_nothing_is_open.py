@@ -182,6 +182,7 @@ DEPLOYMENTS = {
     "a mount over its conf.d": (image("drop-in", "/etc/rabbitmq/conf.d"), SCRAPED | {LOCAL_LOGIN}),
     "a file that confines guest": (image("drop-in", conf="loopback_users.guest = true\n"),
                                    SCRAPED | {LOCAL_LOGIN}),
+    "a file that wants no guest": (image("drop-in", conf="warren.default_guest = none\n"), SCRAPED),
     "the manifests": (pods_of(Manifests, "backup"), SCRAPED),
     "the manifests with TLS": (pods_of(Manifests), {NAMES, LOCAL_NAMES}),
     "the chart": (pods_of(Chart), SCRAPED),
