@@ -3,7 +3,10 @@ import re
 
 import pytest
 
+from commands import run
 from lone_node import Node
+from over_url import PASSWORD, add_user, ctl, ctl_as, output, url_of
+from warren import PREVIOUS_RELEASE, Cluster, release_build
 
 
 @pytest.mark.parametrize("backup, restore, password, is_deleted", [
@@ -21,5 +24,56 @@ def test_only_a_whole_restore_deletes_a_guest_with_the_factory_password(box, tmp
         plan = new.ctl("restore", file, *restore, "--dry-run").stdout
         assert bool(re.search(r"users\W+guest\W+delete", plan)) == is_deleted
         assert "guest" in new.ctl("list_users").stdout
-        assert ("guest was deleted" in new.ctl("restore", file, *restore).stderr) == is_deleted
+        said = new.ctl("restore", file, *restore).stderr
+        assert ("guest was deleted" in said) == is_deleted
+        assert ("no user of this cluster is an administrator" in said) == is_deleted
         assert ("guest" not in new.ctl("list_users").stdout) == is_deleted
+
+
+def test_one_vhost_of_the_previous_release_takes_no_guest_from_a_cluster_in_use(box, tmp_path):
+    part, whole = str(tmp_path / "part"), str(tmp_path / "whole")
+    with Node(box, programs=release_build(PREVIOUS_RELEASE)).start() as source:
+        source.ctl("add_vhost", "shop")
+        source.ctl("add_user", "admin", "a password")
+        source.ctl("set_user_tags", "admin", "administrator")
+        old = [f"{source.programs}/warrenctl", "--socket", f"{source.data}/control.sock"]
+        run(*old, "backup", part, "-p", "shop")
+        source.ctl("delete_user", "guest")
+        source.ctl("delete_vhost", "/")
+        run(*old, "backup", whole)
+    with Node(box).start() as new:
+        new.ctl("publish", "orders", "a body", "--declare")
+        new.ctl("restore", part)
+        assert "guest" in new.ctl("list_users").stdout
+        new.ctl("delete_queue", "orders")
+        said = new.ctl("restore", whole).stderr
+        assert "guest was deleted" in said and "is an administrator" not in said
+
+
+def test_a_restore_over_a_url_refuses_to_end_its_own_login(tmp_path):
+    file = tmp_path / "backup"
+    with Cluster(1) as cluster:
+        for name, tag in (("rekeyed", "administrator"), ("promoted", "management"), ("same", "administrator")):
+            add_user(cluster, name, tag, vhost="/")
+        cluster.ctl("n1", "change_password", "rekeyed", "an earlier password")
+        cluster.ctl("n1", "publish", "orders", "saved", "--declare")
+        cluster.ctl("n1", "delete_user", "guest")
+        cluster.ctl("n1", "backup", str(file))
+        cluster.ctl("n1", "publish", "orders", "later")
+        for name, password in (("guest", "guest"), ("rekeyed", PASSWORD), ("promoted", PASSWORD),
+                               ("same", PASSWORD)):
+            cluster.ctl("n1", "add_user" if name == "guest" else "change_password", name, password)
+            cluster.ctl("n1", "set_user_tags", name, "administrator")
+            cluster.ctl("n1", "set_permissions", name, ".*", ".*", ".*")
+
+        for name, password, harm in (("rekeyed", PASSWORD, "replace your own password"),
+                                     ("promoted", PASSWORD, "take the tag administrator"),
+                                     ("guest", "guest", "delete your own user")):
+            done = ctl("--url", url_of(cluster, name), "restore", file, "--overwrite", WARREN_PASSWORD=password)
+            assert "later" in cluster.ctl("n1", "browse", "orders").stdout
+            assert done.returncode == 69 and f"nothing was restored, because that would {harm}" in done.stderr
+
+        # The backup has this user's password with another salt.
+        output(ctl_as(cluster, "same", "restore", file, "--overwrite"))
+        left = output(ctl_as(cluster, "same", "browse", "orders"))
+        assert "saved" in left and "later" not in left

@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pika
 import pytest
 
+from auth_service import AuthService
 from certificates import Identity
 from http_api import Api, path
 from lone_node import with_mounts
@@ -583,3 +584,15 @@ def test_a_whole_migration_deletes_a_factory_guest_that_the_source_lacks(passwor
             said = new.ctl("n1", *command, "--keep-existing", *options).stdout
             assert re.search(rf"users\W+guest\W+{action}", said)
             assert ("guest" in new.ctl("n1", "list_users").stdout) == has_guest
+
+
+def test_a_migration_that_leaves_no_administrator_says_so():
+    """The source's administrator comes from a back end, so it is not among the users that move."""
+    with AuthService() as service:
+        service.add("mover", tags="administrator")
+        with Cluster(1, "auth_backends.1 = http\n" + service.conf()) as source, Cluster(1) as new:
+            source.ctl("n1", "delete_user", "guest")
+            done = new.ctl("n1", "migrate", "--definitions-only", "--keep-existing", "--from",
+                           f"http://mover:secret@127.0.0.1:{source.port('n1', 'http')}")
+            assert "guest" not in new.ctl("n1", "list_users").stdout
+    assert "no user of this cluster is an administrator" in done.stderr

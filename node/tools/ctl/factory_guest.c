@@ -2,6 +2,7 @@
 #include "node/tools/ctl/factory_guest.h"
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "node/mgmt/fields.h"
+#include "node/mgmt/json.h"
 #include "node/tools/ctl/backup.h"
 
 static json_t *guest_in(json_t *users)
@@ -31,4 +32,26 @@ json_t *factory_guest_delete(struct target *t)
     }
     json_decref(answer);
     return error;
+}
+
+bool tags_have_administrator(json_t *tags)
+{
+    for (size_t i = 0; i < json_array_size(tags); i++) {
+        if (span_equal(json_bytes(json_array_get(tags, i)), span_str("administrator"))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool cluster_lacks_administrator(struct target *t)
+{
+    json_t *answer = backup_ask(t, backup_request(t, "list_users", NULL));
+    json_t *rows = json_object_get(answer, "rows");
+    bool lacks = answer_is_ok(answer);
+    for (size_t i = 0; lacks && i < json_array_size(rows); i++) {
+        lacks = !tags_have_administrator(json_array_get(json_array_get(rows, i), 1));  // Behind the name.
+    }
+    json_decref(answer);
+    return lacks;
 }

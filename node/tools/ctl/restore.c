@@ -581,12 +581,15 @@ static json_t *with_advice(const struct restore *r, json_t *error)
     return error;
 }
 
-// It comes last, because the command itself may have logged in as that user.
-static json_t *delete_factory_guest(struct restore *r)
+// It comes last, so that a restore which fails takes no login away.
+static json_t *settle_logins(struct restore *r)
 {
-    json_t *error = factory_guest_delete(r->target);
-    if (!error) {
+    json_t *error = r->plan.factory_guest ? factory_guest_delete(r->target) : NULL;
+    if (!error && r->plan.factory_guest) {
         buf_printf(&r->warning, "the user guest was deleted, because " FACTORY_GUEST_REASON "\n");
+    }
+    if (!error && cluster_lacks_administrator(r->target)) {
+        buf_printf(&r->warning, NO_ADMINISTRATOR_WARNING "\n");
     }
     return error;
 }
@@ -606,7 +609,7 @@ static json_t *load_all(struct restore *r)
     if (!error) {  // Otherwise the delay leaves time to go on with the restore.
         delay_expiry(r, 0);
     }
-    error = error || !r->plan.factory_guest ? error : delete_factory_guest(r);
+    error = error || !r->plan.is_whole ? error : settle_logins(r);
     return error ? with_advice(r, error) : answer_restored(r);
 }
 

@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // A restore over --url writes messages with the user's permissions. It finds out before its first change
-// whether those will do, since --overwrite deletes queues before it fills them again.
+// whether those will do, and whether it would end the user's own login, since --overwrite deletes queues
+// before it fills them again.
+#include "node/base/base64.h"
 #include "node/base/escape.h"
+#include "node/mgmt/definitions/definitions_diff.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/operation.h"
+#include "node/tools/ctl/factory_guest.h"
 #include "node/tools/ctl/restore_plan.h"
 
 // The permissions that the restore is going to write for the user in a vhost, or NULL.
@@ -59,6 +63,41 @@ static json_t *check_vhost(const struct restore_plan *p, json_t *user, json_t *q
     return error;
 }
 
+// The header ends with USER:PASSWORD in base64 (RFC 7617).
+static bool takes_own_password(const struct url_site *site, json_t *entry)
+{
+    struct buf login = {0};
+    const bool is_decoded = base64_decode(span_str(strrchr(site->authorization, ' ') + 1), &login);
+    buf_u8(&login, 0);
+    const char *colon = is_decoded ? strchr((const char *)login.ptr, ':') : NULL;
+    const bool takes = colon && definitions_user_has_password(entry, colon + 1);
+    buf_deinit(&login);
+    return takes;
+}
+
+// Returns what the restore would do to the login that it runs with, or NULL if that goes on working.
+static const char *harm_to_login(const struct restore_plan *p, json_t *user)
+{
+    json_t *name = json_object_get(user, "name"), *written = json_object_get(p->document, "users");
+    if (!flag_at(user, "is_internal_user")) {
+        return NULL;
+    }
+    if (p->factory_guest && json_equal(json_object_get(p->factory_guest, "name"), name)) {
+        return "delete your own user, since " FACTORY_GUEST_REASON;
+    }
+    for (size_t i = 0; i < json_array_size(written); i++) {
+        json_t *entry = json_array_get(written, i);
+        if (!json_equal(json_object_get(entry, "name"), name)) {
+            continue;
+        }
+        if (!tags_have_administrator(json_object_get(entry, "tags"))) {
+            return "take the tag administrator from your own user";
+        }
+        return takes_own_password(&p->target->site, entry) ? NULL : "replace your own password";
+    }
+    return NULL;
+}
+
 json_t *restore_check_access(const struct restore_plan *p, json_t *queues)
 {
     json_t *whoami = backup_ask(p->target, backup_request(p->target, "whoami", NULL));
@@ -66,6 +105,13 @@ json_t *restore_check_access(const struct restore_plan *p, json_t *queues)
         return whoami;
     }
     json_t *checked = json_object(), *error = NULL;
+    const char *harm = harm_to_login(p, json_object_get(whoami, "object"));
+    if (harm) {
+        error = cli_error(EXIT_UNAVAILABLE,
+                          "nothing was restored, because that would %s. Restore as an administrator with a "
+                          "new name, or run the command on a node's host.",
+                          harm);
+    }
     for (size_t i = 0; !error && i < json_array_size(queues); i++) {
         json_t *queue = json_array_get(queues, i);
         if (restore_get(p->filled, queue) && restore_plan_loads(p, queue) &&

@@ -371,6 +371,22 @@ static json_t *check_poison(const struct restore_plan *p, json_int_t format)
                      refused, json_object_size(p->poison), feature_level(FEATURE_LASTING_KEPT));
 }
 
+// Before 0.9.0, a backup of one vhost looked like that of a cluster with one vhost. It is taken for the
+// former if the cluster uses another vhost, since it then does not take the place of the source.
+static bool is_whole(const struct target *t, json_t *definitions, json_t *present)
+{
+    json_t *vhosts = json_object_get(definitions, "vhosts"), *queues = json_object_get(present, "queues");
+    const char *version = json_string_value(json_object_get(definitions, "product_version"));
+    const bool is_unclear = version && strverscmp(version, "0.9.0") < 0 && json_array_size(vhosts) == 1;
+    for (size_t i = 0; is_unclear && i < json_array_size(queues); i++) {
+        if (!json_equal(json_object_get(json_array_get(queues, i), "vhost"),
+                        json_object_get(json_array_get(vhosts, 0), "name"))) {
+            return false;
+        }
+    }
+    return !restore_names_queues(t) && !flag_at(definitions, BACKUP_ONE_VHOST);
+}
+
 json_t *restore_plan_make(struct restore_plan *p, json_t *definitions)
 {
     json_t *answer = backup_ask_definitions(p->target), *error = NULL;
@@ -380,7 +396,8 @@ json_t *restore_plan_make(struct restore_plan *p, json_t *definitions)
     json_t *present = json_object_get(answer, "object");
     error = check_poison(p, number_or(answer, "format", 0));
     p->existing = restore_index(json_object_get(present, "queues"));
-    if (!restore_names_queues(p->target) && !flag_at(definitions, BACKUP_ONE_VHOST)) {
+    p->is_whole = is_whole(p->target, definitions, present);
+    if (p->is_whole) {
         p->factory_guest = json_incref(
             factory_guest_find(json_object_get(definitions, "users"), json_object_get(present, "users")));
     }

@@ -24,6 +24,7 @@ struct restore_plan {
 
     json_t *outside_links;  // As restore_links_choose gives them.
 
+    bool is_whole;          // All of a whole cluster's backup is restored.
     json_t *factory_guest;  // The entry of the user that is deleted at the end (factory_guest.h), or NULL.
 
     json_t *document;  // The definitions to write.

@@ -19,6 +19,15 @@
 #include <signal.h>
 #include <stdio.h>
 
+// Takes `warning`, which may be NULL.
+static json_t *and_warning(json_t *warning, const char *text)
+{
+    json_t *both =
+        warning ? json_sprintf("%s\nWarning: %s", json_string_value(warning), text) : json_string(text);
+    json_decref(warning);
+    return both;
+}
+
 // Takes `refusal`, which may be NULL.
 static json_t *report_of(struct migration *m, json_t *refusal)
 {
@@ -60,10 +69,11 @@ static json_t *report_of(struct migration *m, json_t *refusal)
             m->appended);
     }
     if (m->leaves_guest) {
-        json_t *both = json_sprintf("%s%s" GUEST_WARNING, warning ? json_string_value(warning) : "",
-                                    warning ? "\nWarning: " : "");
-        json_decref(warning);
-        warning = both;
+        warning = and_warning(warning, GUEST_WARNING);
+    }
+    const bool is_whole = !m->is_outward && !m->is_messages_only && !command_option(m->command, "vhost");
+    if (is_whole && !refusal && !is_dry_run && cluster_lacks_administrator(&m->target)) {
+        warning = and_warning(warning, NO_ADMINISTRATOR_WARNING);
     }
     json_decref(refusal);
     json_decref(complaint);
