@@ -143,6 +143,7 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
     op->is_decided = conditions_of(op) != 0 && !has_driver;
     op->is_held = conditions_of(op) != 0 && has_driver;
     op->result.messages = info->ready;
+    op->result.leader_node = rc == RC_OK ? info->leader_node : 0;  // Without one, nothing was counted.
     op->result.unready = has_driver ? 0 : info->unacked + info->delayed + info->poison + info->dead_letters;
     if (op->is_held && q->version != op->counted_version) {
         deleted(op, &(struct meta_result){.rc = RC_CONFLICT});

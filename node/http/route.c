@@ -137,9 +137,10 @@ void route_add_body(struct http_request *r, json_t *operation)
 static json_t *report_of(json_t *answer)
 {
     json_t *all = json_object_get(answer, "warnings");
-    return json_pack("{s:O*, s:O*, s:O*, s:o}", "message", json_object_get(answer, "message"), "created",
-                     json_object_get(answer, "created"), "removed", json_object_get(answer, "removed"),
-                     "warnings",
+    return json_pack("{s:O*, s:O*, s:O*, s:O*, s:o}", "message", json_object_get(answer, "message"),
+                     "created", json_object_get(answer, "created"), "removed",
+                     json_object_get(answer, "removed"), "removed_others",
+                     json_object_get(answer, "removed_others"), "warnings",
                      all ? json_incref(all) : json_pack("[O*]", json_object_get(answer, "warning")));
 }
 

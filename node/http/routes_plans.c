@@ -26,6 +26,7 @@ static void plan_close_of_found(struct http_request *r)
     json_t *operation = http_operation(r, "plan_connection_close");
     operation_set(operation, "vhost", text_at(r->kept, "vhost"));
     operation_add_arg(operation, text_at(r->kept, "pid"));
+    operation_add_arg(operation, text_at(r->kept, "user"));
     http_ask(r, operation, route_object_answered);
 }
 

@@ -65,6 +65,23 @@ def test_a_plan_needs_the_permission_of_its_change(api, cluster, site):
         assert clerk.request("DELETE", f"plans/{target}").status == status >= 400
 
 
+def test_the_close_of_a_connection_is_planned_only_for_those_who_may_close_it(api, cluster, site):
+    api.put("users/watcher", {"password": "p", "tags": "monitoring"})
+    watcher = Api(cluster, login="watcher:p")
+    with site.connect():
+        name, = [row["name"] for row in api.get("vhosts/shop/connections")]
+        api.expect(200, "DELETE", path("plans", "connections", name))
+        for target in path("connections", name), path("plans", "connections", name):
+            watcher.expect(404, "DELETE", target)
+
+
+def test_the_report_of_a_deletion_counts_ready_and_other_messages(api, site):
+    with site.connect("n2") as connection:
+        assert connection.channel().basic_get("orders")[0]
+        report = api.expect(200, "DELETE", "queues/shop/orders", headers=REPORT)
+    assert (report["removed"], report["removed_others"]) == (2, 1)
+
+
 def test_a_policy_takes_each_listed_choice_and_an_update_only_the_listed_arguments(api, site):
     keys = api.get("keys")
     assert keys["policies"]["consumer-timeout"]["type"] == "number"

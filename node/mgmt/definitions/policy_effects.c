@@ -71,6 +71,23 @@ static json_t *add_effect(struct search *s, json_t *effects, struct span name, c
     return effect;
 }
 
+// The links of an exchange belong to its policy, so they also go if another one names the same upstreams.
+static bool removes_links(const struct comparison *c)
+{
+    static const char *const keys[] = {"federation-upstream", "federation-upstream-set",
+                                       "federation-upstream-pattern"};
+    const struct broker_policy *old = c->old[0], *new = c->new[0];
+    for (size_t i = 0; old && i < sizeof(keys) / sizeof(keys[0]); i++) {
+        struct span before, after;
+        if (table_find_string(old->definition, keys[i], &before) &&
+            !(has_same_name(old, new) && table_find_string(new->definition, keys[i], &after) &&
+              span_equal(before, after))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 // `loss` is NULL for an exchange.
 static void note_change(struct search *s, struct span name, const struct comparison *c,
                         const struct queue_loss *loss)
@@ -87,9 +104,15 @@ static void note_change(struct search *s, struct span name, const struct compari
     if (loss && loss->stops_keeping) {
         buf_printf(&detail, "%sits kept messages are deleted", detail.len > 0 ? "; " : "");
     }
+    const bool is_unlinked = !loss && removes_links(c);
+    if (is_unlinked) {
+        buf_printf(&detail, "%sthat can remove its federation links, and their buffer queues upstream",
+                   detail.len > 0 ? "; " : "");
+    }
     if (detail.len > 0) {
-        json_object_set_new(add_effect(s, s->effects->changes, name, &detail), "section",
-                            json_string(loss ? "queues" : "exchanges"));
+        json_object_update_new(add_effect(s, s->effects->changes, name, &detail),
+                               json_pack("{s:s, s:o*}", "section", loss ? "queues" : "exchanges",
+                                         "removes_links", is_unlinked ? json_true() : NULL));
     }
     buf_deinit(&detail);
     buf_deinit(&before);

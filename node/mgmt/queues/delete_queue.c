@@ -4,6 +4,7 @@
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/listed_name.h"
+#include "node/mgmt/listing.h"
 #include "node/mgmt/queues/queue_request.h"
 #include <stdio.h>
 
@@ -20,7 +21,13 @@ static void on_deleted(void *ctx, const struct broker_result *result)
     }
     snprintf(text, sizeof(text), "Queue was successfully deleted with %llu ready messages%s",
              (unsigned long long)result->messages, others);
-    mgmt_ok_removed(ctx, text, result->messages);
+    if (request_is_http(ctx) && result->leader_node != 0) {
+        mgmt_answer(ctx,
+                    json_pack("{s:i, s:s, s:I, s:I}", "exit", EXIT_OK, "message", text, "removed",
+                              (json_int_t)result->messages, "removed_others", (json_int_t)result->unready));
+    } else {
+        mgmt_ok(ctx, text);
+    }
 }
 
 static void delete_queue(struct mgmt_request *r)

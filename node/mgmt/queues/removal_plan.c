@@ -85,6 +85,9 @@ static void describe(const struct removal_plan *p, const struct planned_queue *q
     json_object_update_new(cut, json_pack("{s:I, s:I, s:b, s:o, s:s}", "messages", messages, "at_most",
                                           messages, "is_exact", !has_letters, "removes", kinds, "detail",
                                           detail_of(p, q, has_letters)));
+    if (stats.values[STAT_KEPT] > 0) {
+        json_object_set_new(cut, "poison", json_integer((json_int_t)stats.values[STAT_POISON]));
+    }
 }
 
 static bool describe_next(void *ctx)
@@ -187,9 +190,14 @@ static void choose_owned(void *ctx, const struct broker_queue *q)
     }
 }
 
+// As in close_connection, only an administrator finds the connections of other users.
 static void plan_connection_close(struct mgmt_request *r)
 {
-    plan_among_all(r, choose_owned);
+    if (request_has_access(r, MGMT_ADMINISTRATOR) || span_equal(request_name(r, 1), request_user(r))) {
+        plan_among_all(r, choose_owned);
+    } else {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "you have no such connection");
+    }
 }
 
 static const struct mgmt_op ops[] = {
@@ -206,7 +214,7 @@ static const struct mgmt_op ops[] = {
     {.name = "plan_vhost_deletion", .run = plan_vhost_deletion, .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
     {.name = "plan_connection_close",
      .run = plan_connection_close,
-     .usage = "PID",
+     .usage = "PID USER",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
 };
