@@ -622,7 +622,7 @@ def test_federation_shows_a_links_error_and_never_its_password(page, api, cluste
     [link] = api.get("federation-links")
     page.act("Restart", card("Links"))
     wait_until(lambda: [k["epoch"] for k in api.get("federation-links")] == [link["epoch"] + 1])
-    page.act("Delete", card("Upstreams"))
+    page.act("Delete", card("Upstreams"), accepts=True)
     page.see("Add an upstream")
     api.expect(204, "DELETE", "policies/%2F/federate")
     origin.delete("vhosts", "origin")

@@ -203,6 +203,83 @@ def test_a_deletion_counts_kept_messages(page, api, channel):
     page.submit(accepts=True, outcome="went with 27 messages (2 ready, 25 kept)")
 
 
+# Holds a deletion back after its last plan, until the test calls release().
+HOLD_DELETION = """const fetch = window.fetch;
+window.fetch = (url, options) => options.method !== "DELETE" || url.includes("plans/") ? fetch(url, options) :
+    new Promise((resolve) => { window.release = () => resolve(fetch(url, options)); });"""
+
+
+@pytest.mark.parametrize("kind", ["quorum", "classic"])
+def test_a_deletion_says_what_went_and_not_what_was_planned(page, channel, kind):
+    fill(channel, "orders", 5, kind)
+    page.open("queues", "/", "orders")
+    page.driver.execute_script(HOLD_DELETION)
+    page.click("Delete")
+    page.accept()
+    page.click("Delete", "//dialog")
+    page.see("Working", "dialog")
+    publish(channel, "orders", 2)
+    assert all(channel.basic_get("orders")[0] for _ in range(7))
+    page.driver.execute_script("release()")
+    page.see("went with", "dialog.report")
+    assert "7 messages (7 other)" in page.text("dialog.report")
+
+
+def test_a_user_and_a_permission_show_the_queues_that_go_with_them(page, api, cluster, channel):
+    api.put("users/app", {"password": "p", "tags": ""})
+    api.put("permissions/%2F/app", EVERYTHING)
+    login = pika.URLParameters(f"amqp://app:p@127.0.0.1:{cluster.port('n2')}")
+    own = pika.BlockingConnection(login).channel()
+    own.queue_declare("replies", exclusive=True)
+    own.queue_declare("lasting", durable=True)
+    own.queue_declare("news", durable=True, auto_delete=True, arguments={"x-queue-type": "classic"})
+    own.basic_consume("news", print)
+    publish(channel, "replies", 4)
+    publish(channel, "news", 2)
+    page.open("permissions")
+    page.click("Delete", row("app"))
+    page.settle()
+    assert "news in /: it is deleted with its messages" in page.text("dialog")
+    page.click("Cancel")
+    page.act("Edit", row("app"), read="^news$", plan="news in /", accepts=True)
+    page.open("users")
+    page.act("Delete", row("app"), plan="up to 6 messages", accepts=True, outcome="replies in / went with 4")
+    wait_until(lambda: [queue["name"] for queue in api.get("queues")] == ["lasting"])
+
+
+def test_whatever_removes_a_federation_link_asks_for_the_loss_of_its_buffer(page, api, cluster):
+    origin, here = Site(cluster, "origin"), Site(cluster, "here")
+    here.exchange("events")
+    here.upstream("far", origin.uri())
+    here.policy("^events$")
+    here.await_links(1)
+    for address in ["policies"], ["exchanges", "here", "events"], ["federation"]:
+        page.open(*address)
+        page.click("Delete")
+        page.confirm()
+        assert "buffer queues upstream" in page.text(".consequences") and origin.names("queues")
+        page.click("Cancel")
+    page.open("policies")
+    page.act("Edit", priority="1")
+    page.act("Edit", pattern="^other$", plan="buffer queues upstream", accepts=True)
+    wait_until(lambda: origin.names("queues") == [])
+    for vhost in "here", "origin":
+        api.expect(204, "DELETE", path("vhosts", vhost))
+
+
+def test_stopping_a_shovel_from_an_exchange_asks_for_the_loss_of_its_queue(page, api):
+    value = {"src-uri": "amqp://", "src-exchange": "amq.fanout", "dest-uri": "amqp://", "dest-queue": "to"}
+    api.put("parameters/shovel/%2F/tap", {"value": value})
+    wait_until(lambda: [shovel["state"] for shovel in api.get("shovels")] == ["running"])
+    page.open("shovels")
+    page.click("Restart")
+    assert "messages wait at the source" not in page.text("dialog")
+    page.submit(plan="exclusive queue", accepts=True)
+    page.act("Edit", plan="exclusive queue", accepts=True, **{"dest-queue": "elsewhere"})
+    page.act("Delete", plan="exclusive queue", accepts=True)
+    assert api.get("parameters/shovel") == []
+
+
 def test_deleting_a_super_stream_names_every_stream_that_goes(page, api, channel):
     api.expect(204, "PUT", "stream/super-streams/%2F/sales", {"partitions": 2})
     fill(channel, "audit", 7, "stream")
@@ -409,6 +486,33 @@ def test_a_failback_shows_its_loss_and_needs_no_other_tool(page, api, cluster):
         api.expect(204, "DELETE", path("vhosts", vhost))
 
 
+def test_a_diverged_standby_copies_again_and_a_primary_without_its_standby_is_closed(page, api, cluster):
+    main = Site(cluster, "main")
+    main.queue("orders")
+    main.publish("", "orders", b"1", b"2", b"3")
+    api.expect(204, "PUT", "standby/spare", {"uri": main.uri()})
+    wait_until(lambda: api.get("standby/spare")["state"] == "following")
+    main.delete("vhosts", "main")
+    Site(cluster, "main").queue("orders")
+    wait_until(lambda: api.get("standby/spare")["state"] == "diverged")
+    page.open("standby")
+    page.act("Copy again", plan="up to 3 messages", accepts=True, outcome="3 messages are deleted")
+    wait_until(lambda: api.get("standby/spare")["state"] == "following")
+
+    main.publish("", "orders", b"stays")
+    api.expect(204, "DELETE", "vhosts/spare")
+    page.act("Close")
+    page.see("Fail back")
+    with pytest.raises(pika.exceptions.AMQPConnectionError):
+        main.connect()
+    assert length(api, "orders", "main") == 1
+    page.act("Fail back", uri=Site(cluster, "spare").uri(), plan="1 message", accepts=True,
+             outcome="main is a standby")
+    page.open("")
+    for vhost in "main", "spare":
+        api.expect(204, "DELETE", path("vhosts", vhost))
+
+
 # ---- Reports ----
 
 def test_cancel_stops_a_running_redrive(page, api, channel):
@@ -427,9 +531,10 @@ def test_cancel_stops_a_running_redrive(page, api, channel):
     page.click("Redrive", "//dialog")
     wait_until(lambda: length(api, "work") >= 10)
     page.click("Cancel")
-    page.see("Stopped.", ".toasts")
+    page.see("Stopped.", "dialog.report")
     next_sample(api)
     left = length(api, "dead")
+    assert f"{40 - left} messages had been moved from dead" in page.text("dialog.report")
     api.expect(204, "DELETE", "queues/%2F/work/contents")
     next_sample(api)
     assert length(api, "dead") == left > 0
@@ -563,6 +668,9 @@ def test_the_pages_of_streams_show_a_real_library_at_work(page, api, cluster):
         page.wait(lambda: len(numbers("Confirmed")) == 3 and sum(numbers("Confirmed")) >= 100, "three rows")
         assert sorted(page.texts('td[data-label="Stream"]')) == ["orders-0", "orders-1", "orders-2"]
         assert numbers("Refused") == [0, 0, 0]
+        page.find('//td[@data-label="Connection"]/a').click()
+        page.find(f'{card("Stream publishers")}//a[starts-with(., "orders-")]')
+        page.open("stream-publishers")
         writer.stop()
         page.see("No client publishes")
 

@@ -28,12 +28,13 @@ interface Cut extends Effect {
     at_most?: number; // Absent if the queue did not answer.
     is_exact?: boolean;
     removes?: Counts; // By kind, in a purge or a deletion.
+    poison?: number; // How many of the kept ones in `removes` are poison messages.
     holds?: Counts; // By kind, in a change of settings.
 }
 interface Plan {
     cuts?: Cut[];
     risks?: Effect[];
-    changes?: Effect[];
+    changes?: (Effect & { removes_links?: boolean })[];
     notes?: string[];
     warnings?: string[];
 }

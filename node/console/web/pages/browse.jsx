@@ -2,6 +2,7 @@
 import { useState } from "react";
 import { change, find, path, request } from "../api.js";
 import { capitalized, count, plural } from "../format.js";
+import { countIfStopped } from "../outcomes.js";
 import { Action } from "../ui/action.jsx";
 import { Check, checkedName, Field, Select } from "../ui/form.jsx";
 import { Card, Notice } from "../ui/layout.jsx";
@@ -125,8 +126,8 @@ function RedriveAll({ target, queue: { vhost, name }, filter }) {
         `${target}/redrive${form.has("only_matches") ? `?${new URLSearchParams(filter)}` : ""}`;
     /** @param {Form} form */
     const bodyOf = (form) => ({ trust_headers: form.has("trust_headers"), ...lossOf(form) });
-    /** @type {import("../ui/action.jsx").ActionProps["run"]} */
-    async function run(form, { signal }) {
+    /** @param {Form} form @param {AbortSignal} signal */
+    async function move(form, signal) {
         const { removed, skipped } = await change("POST", routeOf(form), bodyOf(form), signal);
         const left = `Left ${plural(skipped, "message")} with no known queue to go back to.`;
         return { text: `Redrove ${plural(removed, "message")}.`, details: skipped > 0 ? [left] : [] };
@@ -137,7 +138,7 @@ function RedriveAll({ target, queue: { vhost, name }, filter }) {
             title={`Redrive the dead letters in ${name}?`}
             verb="Redrive"
             plan={(form, signal) => planMove(form, vhost, routeOf(form), bodyOf(form), signal)}
-            run={run}
+            run={(form, { signal }) => countIfStopped({ vhost, name }, signal, () => move(form, signal))}
             stopped={STOPPED}
         >
             <p>
@@ -163,8 +164,8 @@ export function MoveMessages({ queue: { vhost, name, messages_ready: ready } }) 
     /** @param {Form} form @param {AbortSignal} signal */
     const plan = async (form, signal) =>
         (await exists(form.text("destination"))) ? planMove(form, vhost, route, bodyOf(form), signal) : {};
-    /** @type {import("../ui/action.jsx").ActionProps["run"]} */
-    async function run(form, { signal }) {
+    /** @param {Form} form @param {AbortSignal} signal */
+    async function move(form, signal) {
         const target = form.text("destination");
         if (!(await exists(target))) {
             checkedName(target);
@@ -176,9 +177,15 @@ export function MoveMessages({ queue: { vhost, name, messages_ready: ready } }) 
         const { removed } = await change("POST", route, bodyOf(form), signal);
         return `Moved ${plural(removed, "message")} to ${target}.`;
     }
-    const title = `Move the messages of ${name}`;
     return (
-        <Action label="Move messages" title={title} verb="Move" plan={plan} run={run} stopped={STOPPED}>
+        <Action
+            label="Move messages"
+            title={`Move the messages of ${name}`}
+            verb="Move"
+            plan={plan}
+            run={(form, { signal }) => countIfStopped({ vhost, name }, signal, () => move(form, signal))}
+            stopped={STOPPED}
+        >
             <p>This moves the ready messages (now {count(ready)}).</p>
             <Field label="To the queue" name="destination" required />
             <Check label="Declare it if it is missing" name="declare" />

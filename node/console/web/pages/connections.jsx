@@ -1,6 +1,7 @@
-import { find, path } from "../api.js";
-import { bytes, count, duration, sum, text } from "../format.js";
+import { path } from "../api.js";
+import { bytes, count, duration, text } from "../format.js";
 import { CLIENT_RANGES, useSampled } from "../history.js";
+import { findAutoDeleted, planOf } from "../plans.js";
 import { usePoll } from "../poll.js";
 import { go, href } from "../router.js";
 import { useSession } from "../session.js";
@@ -69,30 +70,6 @@ export function ConnectionsPage() {
     );
 }
 
-/** The auto-delete queues that only this connection consumes. @param {string} target */
-async function findAutoDeleted(target) {
-    /** @type {Consumer[]} */
-    const consumers = (await find(`${target}/consumers`)) ?? [];
-    const sources = consumers.map(({ queue }) => path`queues/${queue.vhost}/${queue.name}`);
-    /** @type {Cut[]} */
-    const cuts = [];
-    for (const source of new Set(sources)) {
-        /** @type {Queue | undefined} */
-        const q = await find(source);
-        if (q?.auto_delete && !q.exclusive && q.consumers === sources.filter((s) => s === source).length) {
-            const removes = {
-                ready: q.messages_ready ?? 0,
-                unacknowledged: q.messages_unacknowledged ?? 0,
-                delayed: q.messages_delayed ?? 0,
-                kept: q.messages_kept ?? 0,
-            };
-            const detail = "it is deleted with its last consumer";
-            cuts.push({ vhost: q.vhost, name: q.name, detail, removes, at_most: sum(removes) });
-        }
-    }
-    return cuts;
-}
-
 /** @param {{target: string}} props */
 function Close({ target }) {
     return (
@@ -101,7 +78,10 @@ function Close({ target }) {
             done="Closed"
             what="the connection"
             target={target}
-            findMore={() => findAutoDeleted(target)}
+            findCuts={async (signal) => [
+                ...((await planOf("DELETE", target, signal)).cuts ?? []),
+                ...(await findAutoDeleted(`${target}/consumers`)),
+            ]}
             after={() => go("connections")}
         >
             <p>

@@ -1,7 +1,8 @@
 // Export and import. The file passes through unparsed, because JavaScript would round its large numbers.
 import { change, inVhost, request } from "../api.js";
 import { count } from "../format.js";
-import { countRemovals, planOf } from "../plans.js";
+import { countRemovals } from "../outcomes.js";
+import { planOf } from "../plans.js";
 import { saveFile } from "../save_file.js";
 import { useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";

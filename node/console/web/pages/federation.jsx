@@ -2,6 +2,7 @@
 import { change, find, inVhost, path } from "../api.js";
 import { count, UNKNOWN } from "../format.js";
 import { useKeys } from "../keys.js";
+import { LINKS_GO, riskOf } from "../plans.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
@@ -134,8 +135,12 @@ function UpstreamsCard() {
             cell: (u) => (
                 <>
                     <EditUpstream upstream={u} />
-                    <Delete what={`upstream ${u.name}`} target={UPSTREAMS + path`/${u.vhost}/${u.name}`}>
-                        Its links stop, and delete their buffer queues with the messages in them.
+                    <Delete
+                        what={`upstream ${u.name}`}
+                        target={UPSTREAMS + path`/${u.vhost}/${u.name}`}
+                        plan={async () => riskOf(u, LINKS_GO)}
+                    >
+                        Nothing more is federated from it.
                     </Delete>
                 </>
             ),
@@ -169,8 +174,12 @@ function SetsCard() {
         {
             label: "",
             cell: (s) => (
-                <Delete what={`set ${s.name}`} target={SETS + path`/${s.vhost}/${s.name}`}>
-                    Its links stop, and delete their buffer queues with the messages in them.
+                <Delete
+                    what={`set ${s.name}`}
+                    target={SETS + path`/${s.vhost}/${s.name}`}
+                    plan={async () => riskOf(s, LINKS_GO)}
+                >
+                    Its upstreams stay.
                 </Delete>
             ),
         },

@@ -1,7 +1,8 @@
 // MQTT's retained messages and persistent sessions, for one vhost at a time.
 import { change, path, request } from "../api.js";
 import { bytes, count, plural, UNKNOWN } from "../format.js";
-import { deletionOutcome, planOf } from "../plans.js";
+import { deletionOutcome } from "../outcomes.js";
+import { planOf } from "../plans.js";
 import { usePoll } from "../poll.js";
 import { useQuery } from "../router.js";
 import { useSession } from "../session.js";

@@ -1,6 +1,7 @@
 // Permissions on resources, and on the routing keys of topic exchanges.
 import { change, find, path } from "../api.js";
 import { capitalized } from "../format.js";
+import { findAutoDeleted } from "../plans.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
 import { Delete } from "../ui/action.jsx";
@@ -31,6 +32,13 @@ const TOPICS = {
 /** @param {Kind} kind @param {Id} id */
 const targetOf = (kind, { vhost, user, exchange }) =>
     path`${kind.list}/${vhost}/${user}` + (kind === TOPICS ? path`/${exchange ?? ""}` : "");
+
+/** A consumer ends when its user may no longer read its queue. @param {Id} id @returns {Promise<Plan>} */
+async function planLostReading({ vhost, user }) {
+    const cuts = await findAutoDeleted(path`consumers/${vhost}`, user);
+    const detail = `it is deleted with its messages if ${user} may no longer read it, and so stops consuming`;
+    return { cuts: [], risks: cuts.map(({ name, removes }) => ({ vhost, name, detail, holds: removes })) };
+}
 
 /** Adds a permission, or edits the given one. @param {{kind: Kind, row?: Id}} props */
 function EditPermission({ kind, row }) {
@@ -71,7 +79,11 @@ function EditPermission({ kind, row }) {
         vhost: form.text("vhost"),
         exchange: kind === TOPICS ? form.name("exchange") : undefined,
     });
-    return <Edit noun={kind.noun} id={row} {...{ idOf, read, fields, save }} />;
+    /** @type {import("../ui/edit.jsx").EditProps<Id, Permission>["plan"]} */
+    const planEdit = async (form, id, _, values) =>
+        form.text("read") === values?.read ? { cuts: [] } : planLostReading(id);
+    const plan = row && kind === RESOURCES ? planEdit : undefined;
+    return <Edit noun={kind.noun} id={row} {...{ idOf, read, fields, plan, save }} />;
 }
 
 /** @param {{kind: Kind}} props */
@@ -93,7 +105,11 @@ function PermissionCard({ kind }) {
             cell: (p) => (
                 <>
                     <EditPermission kind={kind} row={p} />
-                    <Delete what={`the ${kind.noun} of ${p.user}`} target={targetOf(kind, p)}>
+                    <Delete
+                        what={`the ${kind.noun} of ${p.user}`}
+                        target={targetOf(kind, p)}
+                        plan={kind === RESOURCES ? () => planLostReading(p) : undefined}
+                    >
                         {kind === TOPICS
                             ? `The user may then use every routing key on ${p.exchange}.`
                             : `The user loses access to the virtual host ${p.vhost}.`}

@@ -1,7 +1,8 @@
 // Policies and operator policies.
 import { change, find, inVhost, path } from "../api.js";
 import { useKeys } from "../keys.js";
-import { countRemovals, planOf } from "../plans.js";
+import { countRemovals } from "../outcomes.js";
+import { planOf } from "../plans.js";
 import { usePoll } from "../poll.js";
 import { useQueueTypes, useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Purging and deleting a queue.
 import { change, path } from "../api.js";
-import { plural } from "../format.js";
-import { deletionOutcome, planOf } from "../plans.js";
+import { plural, sum } from "../format.js";
+import { deletionOutcome } from "../outcomes.js";
+import { planOf } from "../plans.js";
 import { go } from "../router.js";
 import { Action } from "../ui/action.jsx";
 import { Check } from "../ui/form.jsx";
@@ -29,21 +30,32 @@ export function Purge({ queue: { vhost, name } }) {
     );
 }
 
+/**
+ * A deletion counts the ready messages, and the others that were not done with. The plan knows the kinds of
+ * those if their number has stayed, and adds the messages that a policy has kept.
+ * @param {{removed: number, removed_others: number}} answer @param {Cut} [planned] @returns {Counts}
+ */
+function kindsGone({ removed: ready, removed_others: other }, planned) {
+    const { removes = {}, poison = 0 } = planned ?? {};
+    const kept = (removes.kept ?? 0) - poison;
+    const hasStayed = sum(removes) - (removes.ready ?? 0) - kept === other;
+    return hasStayed ? { ...removes, ready } : { ready, other, kept };
+}
+
 /** @param {{queue: Named}} props */
 export function DeleteQueue({ queue: { vhost, name } }) {
     const target = path`queues/${vhost}/${name}`;
     /** @type {import("../ui/action.jsx").ActionProps["run"]} */
     async function run(form, { plan }) {
         const conditions = ["if-empty", "if-unused"].filter((c) => form.has(c)).map((c) => [c, "true"]);
-        const { removed } = await change("DELETE", `${target}?${new URLSearchParams(conditions)}`);
+        const answer = await change("DELETE", `${target}?${new URLSearchParams(conditions)}`);
         go("queues");
-        // The deletion itself counts only the ready messages, and gives 0 if the queue was too slow for that.
-        const cuts = plan.cuts?.map((cut) =>
-            cut.removes && removed > 0
-                ? { ...cut, at_most: undefined, removes: { ...cut.removes, ready: removed } }
-                : cut,
-        );
-        return deletionOutcome(`Deleted ${name}.`, { cuts });
+        if (answer.removed === undefined) {
+            return deletionOutcome(`Deleted ${name}.`, plan);
+        }
+        const removes = kindsGone(answer, plan.cuts?.[0]);
+        const cut = { vhost, name, detail: "", removes, at_most: sum(removes) };
+        return deletionOutcome(`Deleted ${name}.`, { cuts: [cut] }, true);
     }
     return (
         <Action

@@ -3,7 +3,8 @@
 import { change, find, path } from "../api.js";
 import { printJson } from "../exact_json.js";
 import { useKeys } from "../keys.js";
-import { countRemovals, needsConsent, planOf } from "../plans.js";
+import { countRemovals } from "../outcomes.js";
+import { needsConsent, planOf } from "../plans.js";
 import { Edit } from "../ui/edit.jsx";
 import { Check, Pairs } from "../ui/form.jsx";
 

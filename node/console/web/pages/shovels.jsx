@@ -2,6 +2,7 @@
 import { change, find, inVhost, path } from "../api.js";
 import { count, UNKNOWN } from "../format.js";
 import { useKeys } from "../keys.js";
+import { riskOf } from "../plans.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
@@ -33,19 +34,24 @@ function stateOf({ state = UNKNOWN, is_stalled: isStalled, blocked_status: flow 
 const place = (uri = "", queue, exchange) =>
     twoLines(queue ?? (exchange === undefined ? "as published" : `exchange ${exchange}`), uri);
 
-/** @param {{shovel: Named}} props */
-function Controls({ shovel: { vhost, name } }) {
+const OWN_QUEUE_GOES =
+    "it reads an exchange through an exclusive queue, which is deleted with its messages when the shovel stops";
+
+/** @param {{shovel: Row}} props */
+function Controls({ shovel }) {
+    const { vhost, name } = shovel;
     const target = path`shovels/vhost/${vhost || "/"}/${name}`;
     const restart = () => change("DELETE", `${target}/restart`).then(() => `${name} is restarting.`);
+    const plan = shovel.src_exchange ? async () => riskOf(shovel, OWN_QUEUE_GOES) : undefined;
     return (
         <>
-            <Action label="Restart" title={`Restart ${name}`} run={restart}>
-                <p>It connects again. Its messages wait at the source meanwhile.</p>
+            <Action label="Restart" title={`Restart ${name}`} plan={plan} plansAtOnce={!!plan} run={restart}>
+                <p>It connects again. {!plan && "Its messages wait at the source meanwhile."}</p>
             </Action>
-            {vhost && <EditShovel shovel={{ vhost, name }} />}
+            {vhost && <EditShovel shovel={{ vhost, name }} plan={plan} />}
             {vhost && (
-                <Delete what={`shovel ${name}`} target={target}>
-                    Its queues and their messages stay.
+                <Delete what={`shovel ${name}`} target={target} plan={plan}>
+                    {plan ? "What it has moved stays." : "Its queues and their messages stay."}
                 </Delete>
             )}
         </>
@@ -100,8 +106,8 @@ function valueOf(form, present) {
     return value;
 }
 
-/** Adds a shovel, or edits the given one. @param {{shovel?: Named}} props */
-function EditShovel({ shovel }) {
+/** Adds a shovel, or edits the given one. @param {{shovel?: Named, plan?: () => Promise<Plan>}} props */
+function EditShovel({ shovel, plan }) {
     const known = Object.fromEntries(Object.entries(useKeys("shovel")).filter(isSetting));
     const targetOf = (/** @type {Named} */ { vhost, name }) => DEFINITIONS + path`/${vhost}/${name}`;
     const fields = (/** @type {Definition | undefined} */ present) => (
@@ -127,6 +133,7 @@ function EditShovel({ shovel }) {
             idOf={(form) => ({ vhost: form.text("vhost"), name: form.name("name") })}
             read={(id) => find(targetOf(id))}
             fields={fields}
+            plan={plan}
             save={async (form, id, { values }) => {
                 await change("PUT", targetOf(id), { value: valueOf(form, values?.value) });
                 return `Saved ${id.name}.`;

@@ -28,6 +28,12 @@ export function StandbyPage() {
     const { may } = useSession();
     /** @type {import("../poll.js").Polled<Standby[]>} */
     const polled = usePoll("standby");
+    /** @type {import("../poll.js").Polled<{name: string, state: string}[]>} */
+    const { data: vhosts } = usePoll("vhosts?columns=name,state");
+    // The status of a primary that was closed by hand tells only of its link.
+    const closed = new Set(vhosts?.filter(({ state }) => state === "closed").map(({ name }) => name));
+    const withClosing = (/** @type {Standby} */ s) =>
+        s.role === "primary" && closed.has(s.vhost) ? { ...s, state: "closed" } : s;
     /** @type {import("../ui/table.jsx").Column<Standby>[]} */
     const columns = [
         {
@@ -57,7 +63,7 @@ export function StandbyPage() {
                 <Loaded from={polled}>
                     {(rows) => (
                         <Table
-                            rows={rows}
+                            rows={rows.map(withClosing)}
                             columns={columns}
                             identify={(s) => [s.vhost]}
                             empty="No virtual host is a standby or has one."

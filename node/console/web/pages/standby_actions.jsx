@@ -233,7 +233,8 @@ function Close({ vhost }) {
         <Action label="Close" title={`Close ${vhost} here?`} tone="danger" run={run}>
             <p>
                 Do this if its standby was promoted by force, and serves it now. Its clients are disconnected,
-                and its messages stay. Only warrenctl reopen_vhost opens it again.
+                which deletes their exclusive queues. Other messages stay. Only warrenctl reopen_vhost opens
+                it again.
             </p>
         </Action>
     );
@@ -267,6 +268,7 @@ export function Controls({ standby }) {
     return ["promoting", "handing_over"].includes(state) ? null : (
         <>
             {state === "promoted" && <Recover vhost={vhost} />}
+            {state === "closed" && <StartStandby vhost={vhost} />}
             {role === "primary" && state === "down" && <Close vhost={vhost} />}
             <Forget standby={standby} />
         </>

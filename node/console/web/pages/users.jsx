@@ -1,9 +1,10 @@
 import { change, find, path } from "../api.js";
+import { DELETION_FIELDS, deletionOf, findAutoDeleted } from "../plans.js";
 import { useSession } from "../session.js";
-import { Delete } from "../ui/action.jsx";
 import { Edit } from "../ui/edit.jsx";
 import { Check, Field } from "../ui/form.jsx";
 import { Badges, Heading } from "../ui/layout.jsx";
+import { DeleteWithQueues } from "../ui/removal.jsx";
 import { PagedTable } from "../ui/table.jsx";
 
 /** @typedef {User & {password_hash: string, hashing_algorithm: string}} StoredUser */
@@ -62,8 +63,29 @@ function EditUser({ name }) {
     );
 }
 
+/** @param {{name: string}} props */
+function DeleteUser({ name }) {
+    const isOwn = useSession().user === name;
+    const target = path`users/${name}`;
+    async function findCuts() {
+        /** @type {Queue[]} */
+        const declared = (await find(`${target}/queues?columns=${DELETION_FIELDS}`)) ?? [];
+        return [
+            ...declared.filter((q) => q.exclusive).map((q) => deletionOf(q, "it goes with its connection")),
+            ...(await findAutoDeleted("consumers", name)),
+        ];
+    }
+    return (
+        <DeleteWithQueues what={`user ${name}`} target={target} findCuts={findCuts}>
+            <p>
+                Its permissions are removed, and its connections are closed.
+                {isOwn && <b> This is you, so you will be logged out.</b>}
+            </p>
+        </DeleteWithQueues>
+    );
+}
+
 export function UsersPage() {
-    const { user: me } = useSession();
     /** @type {import("../ui/table.jsx").Column<User>[]} */
     const columns = [
         { label: "Name", sort: "name", cell: (u) => <b>{u.name}</b> },
@@ -74,11 +96,7 @@ export function UsersPage() {
                 !u.tags.includes("protected") && (
                     <>
                         <EditUser name={u.name} />
-                        <Delete what={`user ${u.name}`} target={path`users/${u.name}`}>
-                            Its permissions are removed. Its connections are closed, which deletes their
-                            exclusive queues.
-                            {u.name === me && <b> This is you, so you will be logged out.</b>}
-                        </Delete>
+                        <DeleteUser name={u.name} />
                     </>
                 ),
         },

@@ -267,17 +267,17 @@ function Dialog(props) {
 }
 
 /**
- * Deletes one object that holds no messages. The children say what follows.
- * @param {{what: string, target: string, after?: () => void, children: React.ReactNode}} props
+ * Deletes one object that holds no messages itself. The children say what follows.
+ * @param {{what: string, target: string, after?: () => void} & Pick<ActionProps, "plan" | "children">} props
  */
-export function Delete({ what, target, after, children }) {
+export function Delete({ what, target, after, plan, children }) {
     async function run() {
         await change("DELETE", target);
         after?.();
         return `Deleted ${what}.`;
     }
     return (
-        <Action label="Delete" title={`Delete ${what}?`} tone="danger" run={run}>
+        <Action label="Delete" title={`Delete ${what}?`} tone="danger" plansAtOnce={!!plan} {...{ plan, run }}>
             <p>{children}</p>
         </Action>
     );

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 import { change } from "../api.js";
-import { deletionOutcome, planOf } from "../plans.js";
+import { deletionOutcome } from "../outcomes.js";
+import { planOf } from "../plans.js";
 import { Action } from "./action.jsx";
 
 /**
@@ -11,17 +12,15 @@ import { Action } from "./action.jsx";
  * @param {string} [props.label]
  * @param {string} [props.done] The verb of the outcome.
  * @param {import("./action.jsx").ActionProps["check"]} [props.check]
- * @param {() => Promise<Cut[]>} [props.findMore] Gives queues that go without being in the node's plan.
+ * @param {(signal: AbortSignal) => Promise<Cut[]>} [props.findCuts] Takes the place of the node's plan.
  * @param {() => void} [props.after]
  * @param {React.ReactNode} props.children
  */
 export function DeleteWithQueues(props) {
-    const { what, target, label = "Delete", done = "Deleted", check, findMore, after, children } = props;
+    const { what, target, label = "Delete", done = "Deleted", check, findCuts, after, children } = props;
     /** @param {unknown} _ @param {AbortSignal} signal */
-    async function plan(_, signal) {
-        const { cuts = [] } = await planOf("DELETE", target, signal);
-        return { cuts: [...cuts, ...((await findMore?.()) ?? [])] };
-    }
+    const plan = async (_, signal) =>
+        findCuts ? { cuts: await findCuts(signal) } : planOf("DELETE", target, signal);
     /** @type {import("./action.jsx").ActionProps["run"]} */
     async function run(_, { plan }) {
         await change("DELETE", target);
