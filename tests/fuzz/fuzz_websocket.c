@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/connection node/net node/config node/base
+// links: node/connection node/net node/config node/alarm node/base
 // Any bytes from a WebSocket client, with or without a valid upgrade before them. The protocol inside gets
 // the same payload however they are cut, and echoes it.
 #include "node/config/config.h"
