@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/connection node/net node/config node/alarm node/base
+// links: node/connection node/net node/base
 // Any bytes from a WebSocket client, with or without a valid upgrade before them. The protocol inside gets
 // the same payload however they are cut, and echoes it.
+#include "node/config/node_name.h"
 #include "node/config/config.h"
 #include "node/connection/client.h"
 #include "node/connection/websocket.h"
@@ -102,6 +103,12 @@ static bool run(struct span first, struct span bytes, size_t piece, struct echo 
     websocket_protocol.destroy(w);
     assert(budget.accounts[BUDGET_INPUT].used + budget.accounts[BUDGET_OUTPUT].used == 0);
     return socket.phase != SOCKET_OPEN;
+}
+
+// In place of the configuration's, so that no input depends on the machine.
+struct node_name node_name_own_host(void)
+{
+    return (struct node_name){.text = "broker.example"};
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
