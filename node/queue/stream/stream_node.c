@@ -34,9 +34,8 @@ struct stream_shared *stream_shared_create(const struct stream_shared_config *co
     n->cache_bytes = config->cache_bytes;
     n->generation = chunk_boot_begin(n->disk, config->boot_id, config->rng_seed);
     n->used = chunk_used_read(n->disk);
-    n->journal = chunk_journal_create(&(struct chunk_journal_config){.disk = n->disk,
-                                                                     .rng_seed = config->rng_seed,
-                                                                     .file_bytes = JOURNAL_FILE_BYTES});
+    n->journal = chunk_journal_create(&(struct chunk_journal_config){
+        .disk = n->disk, .rng_seed = config->rng_seed, .file_bytes = JOURNAL_FILE_BYTES});
     return n;
 }
 
