@@ -82,12 +82,12 @@ static bool is_ignored(const struct policy_key *k, const struct table_value *val
     return !table_value_integer(value, &number) || number < k->min || number > k->max;
 }
 
-bool policy_check_ignored_values(struct span arguments, struct buf *why)
+static bool check_ignored(struct span arguments, const char *prefix, struct buf *why)
 {
     struct span name;
     struct table_value value;
     for (struct table_reader reader = table_reader_of(arguments); table_next(&reader, &name, &value);) {
-        const struct policy_key *k = policy_why_fixed(name) ? NULL : policy_argument_find(name);
+        const struct policy_key *k = span_starts_with(name, prefix) ? policy_argument_find(name) : NULL;
         if (k && is_ignored(k, &value)) {
             buf_printf(why, "invalid arg '%s': ", k->argument);
             table_value_print(&value, why);
@@ -96,6 +96,11 @@ bool policy_check_ignored_values(struct span arguments, struct buf *why)
         }
     }
     return true;
+}
+
+bool policy_check_retry_arguments(struct span arguments, struct buf *why)
+{
+    return check_ignored(arguments, "x-delayed-retry-", why);
 }
 
 static uint32_t count_entries(struct span table, struct span name)
@@ -127,7 +132,7 @@ bool policy_check_change(struct span change, struct buf *why)
             return false;
         }
     }
-    return policy_check_ignored_values(change, why);
+    return check_ignored(change, "x-", why);
 }
 
 void policy_apply_change(struct span arguments, struct span change, struct buf *out)

@@ -11,10 +11,11 @@ const char *policy_why_fixed(struct span argument);
 const struct policy_key *policy_argument_find(struct span argument);
 // Whether a declaration with one of the tables would be refused for this argument of the other.
 bool policy_argument_differs(struct span arguments, struct span others, const char *name);
-// Checks the values that RabbitMQ accepts and ignores, and that a queue from its definitions may therefore
-// have. Returns false after appending the reason to `why`.
-MUST_USE bool policy_check_ignored_values(struct span arguments, struct buf *why);
-// That check, after one that every entry names an argument that can be changed, and none twice.
+// Checks the values of a delayed retry. RabbitMQ accepts and ignores wrong ones, so a queue from its
+// definitions may have them. Returns false after appending the reason to `why`.
+MUST_USE bool policy_check_retry_arguments(struct span arguments, struct buf *why);
+// Checks that every entry names an argument that can be changed, and none twice. It also checks the values
+// that RabbitMQ would accept and ignore. Returns false after appending the reason to `why`.
 MUST_USE bool policy_check_change(struct span change, struct buf *why);
 // Appends the arguments after a checked change. If that changes nothing, they keep their bytes.
 void policy_apply_change(struct span arguments, struct span change, struct buf *out);
