@@ -31,11 +31,12 @@ RULES = [
     (r"DELETE federation-links", POLICYMAKER),
     (r"GET (overview|whoami|extensions|cluster-name|feature-flags|deprecated|health|aliveness)", ANY),
     (r"GET (vhosts(/:name)?$|vhosts/:vhost/(connections|channels)|vhost-limits|(operator-)?policies)", ANY),
+    (r"GET keys", ANY),
     (r"GET quotas", ANY),  # Each sees only those that apply to it.
     (r"(PUT|DELETE) (plans/)?policies|\w+ parameters|GET global-parameters", POLICYMAKER),
     (r"(POST|DELETE) queues/quorum", ADMINISTRATOR),
     (r"DELETE connections/username", ADMINISTRATOR),
-    (r"\w+ (exchanges|queues|messages|bindings|connections|channels|consumers|stream/)", ANY),
+    (r"\w+ (plans/)?(exchanges|queues|messages|bindings|connections|channels|consumers|stream/)", ANY),
     (r"", ADMINISTRATOR),
 ]
 SOURCES = "".join(p.read_text() for pattern in ("http/routes_*.c", "protocol/*/http/*.c")

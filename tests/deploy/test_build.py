@@ -19,7 +19,7 @@ class Host:
 
     def __init__(self, folder):
         self.folder = folder
-        for tool in "make sed sort dirname find env mktemp tee tail rm gzip nproc".split():
+        for tool in "make sed grep sort dirname find env mktemp tee tail rm gzip nproc".split():
             (folder / tool).symlink_to(shutil.which(tool))
         for tool in "cc", "protoc", "protoc-gen-c", "pkg-config", "esbuild":
             self.add(tool, "echo 99")

@@ -159,9 +159,11 @@ def test_the_routes_start_and_promote_a_standby_and_refuse_bad_input(pair):
     api.expect(400, "POST", f"{target}/promote", {})
     pair.standby.delete("vhosts", pair.standby.vhost)
     for bad in ({"uri": []}, {"uri": "amqp://"}, {"uri": "http://localhost"}, {"uri": [1]}, {"interval": 0},
-                {"exclude": "("}, {"replace": "yes"}, {"dry_run": True}, {"uri": [*uris, f"{uris[0]}x"]}):
+                {"exclude": "("}, {"replace": "yes"}, {"dry-run": True}, {"uri": [*uris, f"{uris[0]}x"]}):
         api.expect(400, "PUT", target, {"uri": uris} | bad)
     monitor.expect(401, "PUT", target, {"uri": uris})
+    assert api.expect(200, "PUT", target, {"uri": uris, "dry_run": True})["messages"] == 0
+    api.expect(404, "GET", path("vhosts", pair.standby.vhost))
     api.expect(204, "PUT", target, {"uri": uris, "interval": 0.1})
     pair.standby.catch_up()
     api.expect(204, "POST", f"{target}/recopy", {"queue": "quorum"})

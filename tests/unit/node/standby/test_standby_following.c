@@ -384,7 +384,7 @@ END_TEST
 START_TEST(a_stream_that_gives_offsets_again_stalls_the_standby)
 {
     begin_with(1, 1);
-    struct plain_client *c = fill("q", "x-queue-type=stream", 0);
+    struct plain_client *c = fill("q", "x-queue-type=stream x-stream-sync=none", 0);
     follow();
     for (int i = 0; i < 5; i++) {
         publish(c, "q", (struct plain_message){.bytes = 20000}, 1);
