@@ -39,7 +39,7 @@ struct copy {
     size_t swept_bytes;  // What sweeps have added to the backlog, which the objects here bound.
 
     struct copy_tap tap;
-    bool wants_users;  // Somebody else has changed or deleted a user of this vhost here.
+    bool wants_users;  // A user of this vhost has been changed or deleted here.
 
     uint32_t probes;  // Of outdated copies.
     bool loses_messages;
@@ -286,14 +286,14 @@ void metadata_copy_delete(void *copy)
     backlog_apply(&c->backlog, BACKLOG_DELETE, end_step, c);
 }
 
-// Users belong to the cluster, so a passive vhost cannot refuse their changes.
+// Users belong to the cluster, so a passive vhost cannot refuse their changes. The link's own count too, since
+// another's may come while one of them is being written. They cost one more listing, which changes nothing.
 static void on_local_change(struct copy_tap *tap, const struct meta_change *change)
 {
     struct copy *c = container_of(tap, struct copy, tap);
     const struct copy_scope scope = metadata_scope(standby_mgmt(c->link), standby_vhost(c->link), 0);
-    const bool is_own = c->backlog.writes > 0 && metadata_is_of_users(c->backlog.kind);
     struct buf name = {0};
-    c->wants_users |= !change || (!is_own && scope.vhost && copy_user_kind.name_of(&scope, change, &name));
+    c->wants_users |= !change || (scope.vhost && copy_user_kind.name_of(&scope, change, &name));
     buf_deinit(&name);
 }
 
