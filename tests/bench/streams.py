@@ -142,8 +142,8 @@ def measure_write(env: dict[str, str]) -> str:
             used_s = (sum(cpu_ns(cluster.pid(node)).total() for node in NODES) - sum(before)) / 1e9
             gb = result["confirmed"] * 1000 / 1e9
             cached = cached_bytes(Path(cluster.root).glob("n*/streams/*/*.segment")) / len(NODES) / 1e9 / gb
-            results.append(f"{result['confirmed_per_s']:,.0f}/s with {readers} readers, {used_s / gb:.2f} s of "
-                           f"CPU for a GB, {100 * cached:.0f} % cached")
+            results.append(f"{result['confirmed_per_s']:,.0f}/s with {readers} readers, "
+                           f"{used_s / gb:.2f} s of CPU for a GB, {100 * cached:.0f} % cached")
             cluster.ctl("n1", "delete_queue", "s")
     return "; ".join(results)
 

@@ -48,7 +48,8 @@ def check(cluster, confirmed):
 @pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_a_power_cut_under_load_loses_nothing_that_was_confirmed(nodes, kind):
     streams, confirmed, window = list(SIZES), Counter(), 3
-    with Cluster(nodes, CONF) as cluster, on_volumes(cluster, NODES[:nodes], VOLUME_MIB, kind=kind) as volumes:
+    with Cluster(nodes, CONF) as cluster, \
+            on_volumes(cluster, NODES[:nodes], VOLUME_MIB, kind=kind) as volumes:
         with connect(cluster) as client:
             for stream in streams:
                 assert client.create(stream, {"stream-max-segment-size-bytes": 4_000_000}) == Code.OK
@@ -111,7 +112,8 @@ def test_a_volume_that_loses_its_cache_without_a_reboot_loses_nothing_that_was_c
 @pytest.mark.long
 def test_the_previous_release_takes_back_synced_streams_after_a_power_cut_at_its_level():
     old = release_build(PREVIOUS_RELEASE)
-    with Cluster(1, CONF, {"WARREN_BUILD": old}) as cluster, on_volumes(cluster, ["n1"], VOLUME_MIB) as volumes:
+    with Cluster(1, CONF, {"WARREN_BUILD": old}) as cluster, \
+            on_volumes(cluster, ["n1"], VOLUME_MIB) as volumes:
         hold_level(cluster, {"stream-sync": "commit"})
         upgrade(cluster, volumes)
         write(cluster, range(10))

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The node's plan of what a change removes (docs/reference/plans.md).
-import { find, path, request } from "./api.js";
+import { find, request } from "./api.js";
 import { count, plural, sum } from "./format.js";
 
 const GROWTH = 1.1; // A loss that has grown by more needs a new consent.

@@ -35,7 +35,7 @@ const place = (uri = "", queue, exchange) =>
     twoLines(queue ?? (exchange === undefined ? "as published" : `exchange ${exchange}`), uri);
 
 const OWN_QUEUE_GOES =
-    "it reads an exchange through an exclusive queue, which is deleted with its messages when the shovel stops";
+    "it reads an exchange through an exclusive queue, which goes with its messages when the shovel stops";
 
 /** @param {{shovel: Row}} props */
 function Controls({ shovel }) {

@@ -277,7 +277,8 @@ export function Delete({ what, target, after, plan, children }) {
         return `Deleted ${what}.`;
     }
     return (
-        <Action label="Delete" title={`Delete ${what}?`} tone="danger" plansAtOnce={!!plan} {...{ plan, run }}>
+        <Action label="Delete" title={`Delete ${what}?`} tone="danger" plansAtOnce={!!plan}
+            {...{ plan, run }}>
             <p>{children}</p>
         </Action>
     );
