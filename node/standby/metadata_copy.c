@@ -286,8 +286,9 @@ void metadata_copy_delete(void *copy)
     backlog_apply(&c->backlog, BACKLOG_DELETE, end_step, c);
 }
 
-// Users belong to the cluster, so a passive vhost cannot refuse their changes. The link's own count too, since
-// another's may come while one of them is being written. They cost one more listing, which changes nothing.
+// Users belong to the cluster, so a passive vhost cannot refuse their changes. The link's own count too,
+// since another's may come while one of them is being written. They cost one more listing, which changes
+// nothing.
 static void on_local_change(struct copy_tap *tap, const struct meta_change *change)
 {
     struct copy *c = container_of(tap, struct copy, tap);

@@ -53,7 +53,8 @@ def test_one_vhost_of_the_previous_release_takes_no_guest_from_a_cluster_in_use(
 def test_a_restore_over_a_url_refuses_to_end_its_own_login(tmp_path):
     file = tmp_path / "backup"
     with Cluster(1) as cluster:
-        for name, tag in (("rekeyed", "administrator"), ("promoted", "management"), ("same", "administrator")):
+        for name, tag in (("rekeyed", "administrator"), ("promoted", "management"),
+                          ("same", "administrator")):
             add_user(cluster, name, tag, vhost="/")
         cluster.ctl("n1", "change_password", "rekeyed", "an earlier password")
         cluster.ctl("n1", "publish", "orders", "saved", "--declare")
@@ -69,7 +70,8 @@ def test_a_restore_over_a_url_refuses_to_end_its_own_login(tmp_path):
         for name, password, harm in (("rekeyed", PASSWORD, "replace your own password"),
                                      ("promoted", PASSWORD, "take the tag administrator"),
                                      ("guest", "guest", "delete your own user")):
-            done = ctl("--url", url_of(cluster, name), "restore", file, "--overwrite", WARREN_PASSWORD=password)
+            done = ctl("--url", url_of(cluster, name), "restore", file, "--overwrite",
+                       WARREN_PASSWORD=password)
             assert "later" in cluster.ctl("n1", "browse", "orders").stdout
             assert done.returncode == 69 and f"nothing was restored, because that would {harm}" in done.stderr
 
