@@ -54,6 +54,8 @@ struct broker_config {
     // What the store recovered of a group at start-up, for the replica that the group's record names here; NULL:
     // nothing, and nothing was lost. Read at once.
     const struct store_group *(*recovered)(void *ctx, uint64_t group, uint64_t replica_id);
+    // Whether damage may hide which replica wrote what the store recovered of a group. May be NULL.
+    bool (*is_log_in_doubt)(void *ctx, uint64_t group);
     // Names the disabled plugin without which no exchange of this type may be made, or returns NULL. May be NULL.
     const char *(*missing_plugin)(void *ctx, struct span exchange_type);
     // A node record appeared, changed or went (is_known false). Worker 0 only.

@@ -178,7 +178,7 @@ struct broker {
     struct map plans;  // group -> struct queue_plan, if the record has any of it
     struct reaper *reaper;
     struct engine_changes *engine_changes;
-    struct map held_replicas;  // group -> struct queue, whose replica here has no log and is not started yet
+    struct map held_replicas;  // group -> struct queue, whose replica here is not started yet (held_replicas.h)
     bool holds_blank_replicas;
     struct map foreign_records;  // group -> struct buf: the record of a queue, if it names an engine or has unknown fields
     uint32_t spread_count;  // Queues that were placed with is_spread.

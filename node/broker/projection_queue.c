@@ -174,6 +174,10 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new, uint64
     if (!q->pub.is_durable && queue_origin_of(q).incarnation != queue_node_incarnation(c->queues, c->node_id)) {
         return;  // It ended with an earlier run of this node. What it wrote goes with all logs that nobody claims.
     }
+    if (b->holds_blank_replicas && q->pub.is_durable && c->is_log_in_doubt && c->is_log_in_doubt(c->ctx, group)) {
+        map_put(&b->held_replicas, group, q);
+        return;
+    }
     struct queue_replica_spec spec = {
         .owner = q,
         .replica_id = replica,

@@ -43,8 +43,7 @@ void node_post_management(void *ctx, uint32_t worker, void (*fn)(void *arg), voi
 
 // What a replica that a queue's record names has here. In a store that is damaged as a whole, nothing may
 // mean that all is lost: what was recorded before the projection was proven fresh may have promised something
-// (law 2). So may a successor whose records the damage hides, if a record that was behind has given their log to the
-// replica before. Queues that are made later begin like everywhere.
+// (law 2). Queues that are made later begin like everywhere.
 static const struct store_group *node_memory(void *ctx, uint64_t group, uint64_t replica_id)
 {
     struct node *n = ctx;
@@ -56,14 +55,14 @@ static const struct store_group *node_memory(void *ctx, uint64_t group, uint64_t
         found->is_taken = found->group.replica_id <= replica_id;
         return &found->group;
     }
-    if (atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed) || (found && !found->group.is_hiding)) {
+    if (found || atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed)) {
         return NULL;
     }
-    if (!found && n->cluster.force.was_on) {
+    if (n->cluster.force.was_on) {
         w->lost = (struct store_group){.group = group, .is_alone = true};
         return &w->lost;
     }
-    if (!found && !n->cluster.is_memory_lost) {
+    if (!n->cluster.is_memory_lost) {
         return NULL;
     }
     log_warning("%s: nothing is left of this node's replica in a damaged store: it neither votes nor "
@@ -71,6 +70,12 @@ static const struct store_group *node_memory(void *ctx, uint64_t group, uint64_t
                 log_group(group).text);
     w->lost = (struct store_group){.group = group, .is_amnesiac = true};
     return &w->lost;
+}
+
+static bool is_log_in_doubt(void *ctx, uint64_t group)
+{
+    const struct recovered *found = map_get(&((struct node *)ctx)->cluster.recovered, group);
+    return found && found->group.is_hiding;
 }
 
 static void on_node_changed(void *ctx, struct span name, uint32_t node_id, struct span store_id, struct span address,
@@ -309,6 +314,7 @@ void node_worker_attach(struct node_worker *w)
         .worker_of = node_worker_of,
         .post = node_post,
         .recovered = node_memory,
+        .is_log_in_doubt = is_log_in_doubt,
         .missing_plugin = switches_missing_plugin,
         .node_changed = on_node_changed,
         .ctx = n,

@@ -1,28 +1,47 @@
 """Damage hides whose log a node has, while the node's metadata has fallen back to the replica before."""
 import shutil
 import struct
+import time
 from pathlib import Path
 
+import pytest
 from reshaping import QUORUM, at, await_members, publish, read
-from waiting import wait_until
-from warren import Cluster, log_phrase
+from warren import Cluster
 
-METADATA_GROUP, HARD_STATE = 1, 4
+METADATA_GROUP, HARD_STATE, TOMBSTONE = 1, 4, 7
 BLOCK, BATCH_HEADER, RECORD_HEADER = 4096, 32, 40
 
 
-def hard_states(wal):
-    """The offset of each queue's hard state in a WAL file, with the replica that it names (proto/record.h)."""
+def queue_records(wal, wanted_kind):
+    """The offset of each such record of a queue in a WAL file, with its batch's end (proto/record.h)."""
     batch = BLOCK
     while wal[batch:batch + 4] == b"BTCH":
         (total,) = struct.unpack_from("<I", wal, batch + 4)
-        record = batch + BATCH_HEADER
+        record, end = batch + BATCH_HEADER, batch + (total + BLOCK - 1) // BLOCK * BLOCK
         while record < batch + total:
             _, length, group, _, _, kind = struct.unpack_from("<IIQQQH", wal, record)
-            if kind == HARD_STATE and group != METADATA_GROUP:
-                yield record, struct.unpack_from("<QQ", wal, record + RECORD_HEADER)[1]
+            if kind == wanted_kind and group != METADATA_GROUP:
+                yield record, end
             record += (RECORD_HEADER + length + 7) // 8 * 8
-        batch += (total + BLOCK - 1) // BLOCK * BLOCK
+        batch = end
+
+
+def hard_states(wal):
+    """The offset of each queue's hard state in a WAL file, and the replica that it names."""
+    return [(record, struct.unpack_from("<QQ", wal, record + RECORD_HEADER)[1])
+            for record, _ in queue_records(wal, HARD_STATE)]
+
+
+def lose_what_follows_a_deletion(path):
+    """Leaves a WAL file as a crash would, just after it has stored that a queue's log is deleted."""
+    wal = path.read_bytes()
+    end = next((end for _, end in queue_records(wal, TOMBSTONE)), len(wal))
+    path.write_bytes(wal[:end].ljust(len(wal), b"\0"))
+
+
+def fall_back(node, metadata):
+    shutil.rmtree(node / "meta")
+    shutil.copytree(metadata, node / "meta")
 
 
 def hide_newest_replica(folder):
@@ -37,7 +56,14 @@ def hide_newest_replica(folder):
                 wal.write(b"damaged!")
 
 
-def test_a_replica_that_damage_hides_does_not_start_blank_after_the_metadata_fell_back(tmp_path):
+def start_n2_and_n3(c):
+    for step, node in (("start", "n2"), ("start", "n3"), ("await", "n2"), ("await", "n3")):
+        c.do(step, node)
+
+
+@pytest.mark.parametrize("crashes_again", [False, True])
+def test_a_replica_that_damage_hides_does_not_start_blank_after_the_metadata_fell_back(tmp_path,
+                                                                                       crashes_again):
     with Cluster(3) as c:
         n3 = Path(c.root, "n3")
         c.declare("n1", "q", QUORUM)
@@ -54,15 +80,19 @@ def test_a_replica_that_damage_hides_does_not_start_blank_after_the_metadata_fel
         publish(c, "n1", "q", [1, 2])  # Only n1 and the new replica on n3 have these.
         c.do("kill", "n3")
         c.do("kill", "n1")
-        shutil.rmtree(n3 / "meta")
-        shutil.copytree(tmp_path / "meta", n3 / "meta")
+        fall_back(n3, tmp_path / "meta")
         hide_newest_replica(n3 / "wal")
+        if crashes_again:
+            before = set((n3 / "wal").iterdir())
+            start_n2_and_n3(c)
+            c.do("kill", "n3")
+            c.do("kill", "n2")
+            for path in set((n3 / "wal").iterdir()) - before:
+                lose_what_follows_a_deletion(path)
+            fall_back(n3, tmp_path / "meta")
 
-        for step, node in (("start", "n2"), ("start", "n3"), ("await", "n2"), ("await", "n3")):
-            c.do(step, node)
-        reported = log_phrase("nothing is left of this node's replica in a damaged store")
-        wait_until(lambda: reported in c.do("logs", "n3").stdout or c.leader("n2", "q"),
-                   "n3 to report its loss, or to help n2 to the lead")
+        start_n2_and_n3(c)
+        time.sleep(3)  # n3 must not help n2 to the lead meanwhile.
         c.do("start", "n1")
         c.do("await", "n1")
         publish(c, "n1", "q", [3])
