@@ -140,6 +140,7 @@ struct world_physics {
     uint64_t sync_delay_min, sync_delay_spread;
     uint64_t sync_slow_one_in;  // One sync in so many takes up to 300 ms more.
     uint64_t preempt_one_in;    // Of the readings of the clock.
+    uint64_t wake_delay;        // Until a thread that is woken runs. 0: up to 30 microseconds, at random.
 };
 
 // One direction between two machines (tcp.c).

@@ -233,8 +233,9 @@ static void on_woken(struct sim *s, void *arg, uint64_t life)
 static void wake(struct thread *t)
 {
     struct sim *s = &t->machine->world->sim;
+    const uint64_t fixed_ns = t->machine->world->physics.wake_delay;
     t->is_woken = true;
-    sim_at(s, sim_range(s, SIM_US, 30 * SIM_US), on_woken, t, t->life);
+    sim_at(s, fixed_ns > 0 ? fixed_ns : sim_range(s, SIM_US, 30 * SIM_US), on_woken, t, t->life);
 }
 
 static void on_timer(struct sim *s, void *arg, uint64_t life);

@@ -163,6 +163,13 @@ void world_set_steady(struct world *w, uint64_t client_buffer_bytes)
     world_set_link(w, 0, 0, (struct world_link){0});
 }
 
+void world_set_delays(struct world *w, uint64_t sync_ns, uint64_t wake_ns)
+{
+    w->physics.net_delay_min = SIM_US;
+    w->physics.sync_delay_min = sync_ns;
+    w->physics.wake_delay = wake_ns;
+}
+
 void world_set_large_buffers(struct world *w)
 {
     w->physics.client_buffer_bytes = 256 << 10;

@@ -69,6 +69,10 @@ void world_set_nodes_count(struct world *w, uint32_t count);  // Overrides the s
 // Makes the network and the disks fast and even, and gives each client socket buffers of up to that size.
 void world_set_steady(struct world *w, uint64_t client_buffer_bytes);
 
+// In a steady world, and in any phase: each sync and each wake-up of a thread takes exactly so long, and the
+// network takes next to no time.
+void world_set_delays(struct world *w, uint64_t sync_ns, uint64_t wake_ns);
+
 void world_set_large_buffers(struct world *w);  // For all sockets, so that megabytes take few events.
 
 // The kinds of fault. Each seed draws which of them it injects at random, and how often.

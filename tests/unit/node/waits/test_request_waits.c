@@ -1,0 +1,506 @@
+// SPDX-License-Identifier: Apache-2.0
+// links: world
+// The table of the commits and wake-ups that each request of a client waits for. wait_table.h has the method.
+#include "tests/unit/node/waits/wait_table.h"
+
+enum { MAIN_CHANNEL = 1, SHORT_CHANNEL = 2 };
+
+// ---- AMQP 0-9-1 ----
+
+static void select_confirms(struct trial *t)
+{
+    amqp_send_confirm_select(&t->peer->out, MAIN_CHANNEL, &(struct amqp_confirm_select){0});
+}
+
+static void select_transactions(struct trial *t)
+{
+    amqp_send_tx_select(&t->peer->out, MAIN_CHANNEL, &(struct amqp_tx_select){});
+}
+
+static void set_prefetch(struct trial *t)
+{
+    amqp_send_basic_qos(&t->peer->out, MAIN_CHANNEL, &(struct amqp_basic_qos){.prefetch_count = 1});
+}
+
+static void open_channel(struct trial *t)
+{
+    amqp_send_channel_open(&t->peer->out, SHORT_CHANNEL, &(struct amqp_channel_open){});
+    amqp09_await(t->peer, AMQP_CHANNEL_OPEN_OK_ID, 0);
+}
+
+static void close_channel(struct trial *t)
+{
+    amqp_send_channel_close(&t->peer->out, SHORT_CHANNEL, &(struct amqp_channel_close){.reply_code = 200});
+    amqp09_await(t->peer, AMQP_CHANNEL_CLOSE_OK_ID, 0);
+}
+
+static void get(struct trial *t, uint16_t channel, bool is_no_ack)
+{
+    amqp_send_basic_get(&t->peer->out, channel,
+                        &(struct amqp_basic_get){.queue = span_str(t->queue), .no_ack = is_no_ack});
+    amqp09_await(t->peer, t->has_backlog ? AMQP_BASIC_GET_OK_ID : AMQP_BASIC_GET_EMPTY_ID, 0);
+}
+
+static void acknowledge(struct trial *t, uint16_t channel)
+{
+    amqp_send_basic_ack(&t->peer->out, channel, &(struct amqp_basic_ack){.multiple = true});
+}
+
+static void requeue(struct trial *t, uint16_t channel)
+{
+    amqp_send_basic_nack(&t->peer->out, channel,
+                         &(struct amqp_basic_nack){.multiple = true, .requeue = true});
+}
+
+static void consume(struct trial *t, uint16_t channel)
+{
+    amqp_send_basic_consume(
+        &t->peer->out, channel,
+        &(struct amqp_basic_consume){.queue = span_str(t->queue), .consumer_tag = span_str("c")});
+    amqp09_await(t->peer, AMQP_BASIC_CONSUME_OK_ID, 0);
+}
+
+static void cancel(struct trial *t)
+{
+    amqp_send_basic_cancel(&t->peer->out, MAIN_CHANNEL,
+                           &(struct amqp_basic_cancel){.consumer_tag = span_str("c")});
+    amqp09_await(t->peer, AMQP_BASIC_CANCEL_OK_ID, 0);
+}
+
+static void start_worker(struct trial *t)
+{
+    set_prefetch(t);
+    consume(t, MAIN_CHANNEL);
+}
+
+static void publish_and_await_confirm(struct trial *t)
+{
+    amqp09_put_persistent(t, t->peer, MAIN_CHANNEL);
+    amqp09_await(t->peer, AMQP_BASIC_ACK_ID, 0);
+}
+
+static void publish_and_commit(struct trial *t)
+{
+    amqp09_put_persistent(t, t->peer, MAIN_CHANNEL);
+    amqp_send_tx_commit(&t->peer->out, MAIN_CHANNEL, &(struct amqp_tx_commit){});
+    amqp09_await(t->peer, AMQP_TX_COMMIT_OK_ID, 0);
+}
+
+static void publish_on_a_new_channel(struct trial *t)
+{
+    open_channel(t);
+    amqp09_put_persistent(t, t->peer, SHORT_CHANNEL);
+    close_channel(t);
+}
+
+static uint32_t published(const struct trial *t)
+{
+    return (t->has_backlog ? BACKLOG_MESSAGES : 0) + t->steps + 1;
+}
+
+static void publish_and_count(struct trial *t)
+{
+    amqp09_put_persistent(t, t->peer, MAIN_CHANNEL);
+    ck_assert_uint_eq(amqp09_declare_again(t, t->peer, true), published(t));
+}
+
+static uint32_t publish_and_declare_for_count(struct trial *t)
+{
+    amqp09_put_persistent(t, t->peer, MAIN_CHANNEL);
+    return amqp09_declare_again(t, t->peer, false);
+}
+
+static void publish_and_declare(struct trial *t)
+{
+    ck_assert_uint_eq(publish_and_declare_for_count(t), published(t));
+}
+
+static void publish_and_declare_at_length(struct trial *t)
+{
+    ck_assert_uint_eq(publish_and_declare_for_count(t), min_u32(published(t), (uint32_t)t->row->value));
+}
+
+static void publish_and_declare_at_bytes(struct trial *t)
+{
+    // A quorum queue counts the properties too, for which the limit leaves room.
+    ck_assert_uint_eq(publish_and_declare_for_count(t),
+                      min_u32(published(t), (uint32_t)t->row->value / (uint32_t)trial_bytes(t)));
+}
+
+static void publish_and_declare_while_they_expire(struct trial *t)
+{
+    ck_assert_uint_le(publish_and_declare_for_count(t), t->row->value == 0 ? 0 : t->steps + 1);
+}
+
+static void get_without_ack(struct trial *t)
+{
+    get(t, MAIN_CHANNEL, true);
+}
+
+static void get_and_acknowledge(struct trial *t)
+{
+    get(t, MAIN_CHANNEL, false);
+    acknowledge(t, MAIN_CHANNEL);
+}
+
+static void get_acknowledge_and_count(struct trial *t)
+{
+    get_and_acknowledge(t);
+    ck_assert_uint_eq(amqp09_declare_again(t, t->peer, true), BACKLOG_MESSAGES - t->steps - 1);
+}
+
+static void get_acknowledge_and_declare(struct trial *t)
+{
+    get_and_acknowledge(t);
+    ck_assert_uint_eq(amqp09_declare_again(t, t->peer, false), BACKLOG_MESSAGES - t->steps - 1);
+}
+
+static void get_acknowledge_and_commit(struct trial *t)
+{
+    get_and_acknowledge(t);
+    amqp_send_tx_commit(&t->peer->out, MAIN_CHANNEL, &(struct amqp_tx_commit){});
+    amqp09_await(t->peer, AMQP_TX_COMMIT_OK_ID, 0);
+}
+
+static void get_on_a_new_channel(struct trial *t)
+{
+    open_channel(t);
+    get(t, SHORT_CHANNEL, false);
+    acknowledge(t, SHORT_CHANNEL);
+    close_channel(t);
+}
+
+static void get_without_ack_on_a_new_channel(struct trial *t)
+{
+    open_channel(t);
+    get(t, SHORT_CHANNEL, true);
+    close_channel(t);
+}
+
+static void get_and_requeue_on_a_new_channel(struct trial *t)
+{
+    open_channel(t);
+    get(t, SHORT_CHANNEL, false);
+    requeue(t, SHORT_CHANNEL);
+    close_channel(t);
+}
+
+static void receive_and_acknowledge(struct trial *t)
+{
+    acknowledge(t, MAIN_CHANNEL);
+    t->peer->received.len = 0;
+    amqp09_await(t->peer, AMQP_BASIC_DELIVER_ID, 0);
+}
+
+static void acknowledge_and_count(struct trial *t)
+{
+    acknowledge(t, MAIN_CHANNEL);
+    ck_assert_uint_eq(amqp09_declare_again(t, t->peer, true), BACKLOG_MESSAGES - t->steps - 2);
+}
+
+static void consume_and_cancel(struct trial *t)
+{
+    consume(t, MAIN_CHANNEL);
+    cancel(t);
+}
+
+static void consume_cancel_and_requeue(struct trial *t)
+{
+    consume(t, MAIN_CHANNEL);
+    amqp09_await(t->peer, AMQP_BASIC_DELIVER_ID, 0);
+    cancel(t);
+    requeue(t, MAIN_CHANNEL);
+}
+
+static void consume_cancel_and_acknowledge(struct trial *t)
+{
+    consume(t, MAIN_CHANNEL);
+    amqp09_await(t->peer, AMQP_BASIC_DELIVER_ID, 0);
+    cancel(t);
+    acknowledge(t, MAIN_CHANNEL);
+}
+
+static void consume_on_a_new_channel(struct trial *t)
+{
+    open_channel(t);
+    amqp_send_basic_qos(&t->peer->out, SHORT_CHANNEL, &(struct amqp_basic_qos){.prefetch_count = 1});
+    consume(t, SHORT_CHANNEL);
+    close_channel(t);
+}
+
+static void purge(struct trial *t)
+{
+    amqp_send_queue_purge(&t->peer->out, MAIN_CHANNEL,
+                          &(struct amqp_queue_purge){.queue = span_str(t->queue)});
+    amqp09_await(t->peer, AMQP_QUEUE_PURGE_OK_ID, 0);
+}
+
+// ---- the HTTP API's operations ----
+
+static void get_by_operation(struct trial *t, const char *mode)
+{
+    json_t *request = world_request("get_messages", NULL), *answer = NULL;
+    json_object_set_new(request, "document",
+                        json_pack("{s:s, s:i, s:s, s:s}", "queue", t->queue, "count", 1, "ackmode", mode,
+                                  "encoding", "auto"));
+    world_command(fixture.world, t->node, request, keep_answer, &answer);
+    for (const uint64_t began_ns = world_sim(fixture.world)->now; !answer;) {
+        trial_run_briefly(began_ns);
+    }
+    ck_assert_int_eq(json_integer_value(json_object_get(answer, "exit")), 0);
+    ck_assert_uint_eq(json_array_size(json_object_get(answer, "object")), t->has_backlog);
+    json_decref(answer);
+}
+
+static void take_over_http(struct trial *t)
+{
+    get_by_operation(t, "ack_requeue_false");
+}
+
+static void peek_over_http(struct trial *t)
+{
+    get_by_operation(t, "ack_requeue_true");
+}
+
+// ---- AMQP 1.0 ----
+
+static void amqp10_await(struct peer *p, uint8_t code)
+{
+    peer_await(p, span_of((uint8_t[]){0x00, 0x53, code}, 3), 0);
+}
+
+static void attach_receiver(struct trial *t)
+{
+    char address[32];
+    snprintf(address, sizeof(address), "/queues/%s", t->queue);
+    amqp10_put_attach(t->peer, 0, true, address);
+}
+
+static void give_credit(struct trial *t, bool is_drain)
+{
+    // A drain uses up its credit, with or without a message.
+    const uint32_t flow[] = {t->has_backlog ? t->steps : 0, INT32_MAX, 0, INT32_MAX, 0, t->steps, 1};
+    struct amqp10_writer w = amqp10_frame_begin(&t->peer->out, 0, AMQP10_FLOW);
+    for (size_t i = 0; i < sizeof(flow) / sizeof(flow[0]); i++) {
+        amqp10_add_number(&w, AMQP10_UINT, flow[i]);
+    }
+    amqp10_add_nulls(&w, 1);
+    amqp10_add_flag(&w, is_drain);
+    amqp10_frame_end(&w, span_of(NULL, 0));
+}
+
+static void accept_transfer(struct trial *t)
+{
+    amqp10_await(t->peer, AMQP10_TRANSFER);
+    struct amqp10_writer w = amqp10_frame_begin(&t->peer->out, 0, AMQP10_DISPOSITION);
+    amqp10_add_flag(&w, true);
+    amqp10_add_number(&w, AMQP10_UINT, t->steps);
+    amqp10_add_nulls(&w, 1);
+    amqp10_add_flag(&w, true);
+    struct amqp10_writer state = amqp10_composite_begin(amqp10_field(&w), AMQP10_ACCEPTED);
+    amqp10_composite_end(&state);
+    amqp10_frame_end(&w, span_of(NULL, 0));
+}
+
+static void receive_with_one_credit(struct trial *t)
+{
+    give_credit(t, false);
+    accept_transfer(t);
+}
+
+static void receive_without_waiting(struct trial *t)
+{
+    give_credit(t, true);
+    if (t->has_backlog) {
+        accept_transfer(t);
+    } else {
+        amqp10_await(t->peer, AMQP10_FLOW);
+    }
+}
+
+static void attach_and_detach(struct trial *t)
+{
+    attach_receiver(t);
+    amqp10_await(t->peer, AMQP10_ATTACH);
+    struct amqp10_writer w = amqp10_frame_begin(&t->peer->out, 0, AMQP10_DETACH);
+    amqp10_add_number(&w, AMQP10_UINT, 0);
+    amqp10_add_flag(&w, true);
+    amqp10_frame_end(&w, span_of(NULL, 0));
+    amqp10_await(t->peer, AMQP10_DETACH);
+}
+
+// ---- STOMP ----
+
+static void stomp_await_receipt(struct trial *t)
+{
+    peer_await(t->peer, span_str("RECEIPT"), 0);
+}
+
+static void stomp_send(struct trial *t)
+{
+    buf_printf(&t->peer->out, "SEND\ndestination:/amq/queue/%s\npersistent:true\nreceipt:r\n\nm%c", t->queue,
+               0);
+    stomp_await_receipt(t);
+}
+
+static void stomp_subscribe(struct trial *t)
+{
+    buf_printf(&t->peer->out,
+               "SUBSCRIBE\nid:1\ndestination:/amq/queue/%s\nack:client\nprefetch-count:1\nreceipt:r\n\n%c",
+               t->queue, 0);
+}
+
+static void stomp_subscribe_and_unsubscribe(struct trial *t)
+{
+    stomp_subscribe(t);
+    stomp_await_receipt(t);
+    buf_printf(&t->peer->out, "UNSUBSCRIBE\nid:1\nreceipt:r\n\n%c", 0);
+    stomp_await_receipt(t);
+}
+
+static void stomp_receive_and_acknowledge(struct trial *t)
+{
+    peer_await(t->peer, span_str("\nack:"), 0);
+    const struct span id = span_of(t->peer->received.ptr, strcspn((const char *)t->peer->received.ptr, "\n"));
+    buf_printf(&t->peer->out, "ACK\nid:%.*s\n\n%c", (int)id.len, (const char *)id.ptr, 0);
+}
+
+// ---- publishing in the other protocols ----
+
+static void begin_publishing(struct trial *t)
+{
+    peer_begin_publishing(t->peer, t->row->dialect, t->queue);
+}
+
+static void amqp10_send(struct trial *t)
+{
+    static const char DURABLE_DATA[] = "\x00\x53\x70\xc0\x02\x01\x41\x00\x53\x75\xa0\x01m";
+    amqp10_put_transfers(t->peer, SENDER_HANDLE, span_of(DURABLE_DATA, sizeof(DURABLE_DATA) - 1));
+    amqp10_await(t->peer, AMQP10_ACCEPTED);
+}
+
+static void publish_in_dialect(struct trial *t)
+{
+    t->peer->received.len = 0;
+    peer_publish(t->peer, t->row->dialect, t->queue, 1, trial_bytes(t));
+    for (const uint64_t began_ns = world_sim(fixture.world)->now;
+         !peer_has_confirm(t->peer, t->row->dialect);) {
+        trial_run_briefly(began_ns);
+    }
+}
+
+// ---- the table ----
+
+// Each cell is {commits, wake-ups}: for a classic queue on solo, one on raft, a quorum queue and a stream.
+// clang-format off
+static const struct wait_row ROWS[] = {
+    {"publish, await the confirm", {{1, 7}, {1, 9}, {1, 9}, {1, 12}},
+     .step = publish_and_await_confirm, .prepare = select_confirms},
+    {"publish 100 kB, await the confirm", {{1, 14}, {1, 20}, {1, 21}, {1, 23}},
+     .step = publish_and_await_confirm, .prepare = select_confirms, .bytes = 100000, .content = EMPTY},
+    {"publish, commit", {{1, 7}, {1, 9}, {1, 9}, {1, 12}},
+     .step = publish_and_commit, .prepare = select_transactions},
+    {"publish on a new channel", {{1, 8}, {1, 10}, {1, 10}, {1, 17}},
+     .step = publish_on_a_new_channel},
+    {"publish on a new channel, rarely", {{2, 12}, {2, 16}, {2, 16}, {1, 13}},
+     .step = publish_on_a_new_channel, .is_rare = true, .content = BACKLOG},
+    {"publish, count", {{1, 9}, {1, 11}, {1, 11}, {1, 15}},
+     .step = publish_and_count},
+    {"publish, declare", {{0, 5}, {0, 5}, {0, 5}, {1, 15}},
+     .step = publish_and_declare},
+    {"publish, declare with a TTL", {{1, 9}, {1, 11}, {1, 11}},
+     .step = publish_and_declare, .argument = "x-message-ttl", .value = 60000},
+    {"publish, declare with a TTL of 2 ms", {{1, 55}, {1, 57}, {1, 57}},
+     .step = publish_and_declare_while_they_expire, .argument = "x-message-ttl", .value = 2, .content = EMPTY},
+    {"publish, declare with a TTL of 0", {{1, 9}, {1, 11}, {1, 11}},
+     .step = publish_and_declare_while_they_expire, .argument = "x-message-ttl", .content = EMPTY},
+    {"publish, declare with a length limit", {{1, 9}, {1, 11}, {1, 11}},
+     .step = publish_and_declare_at_length, .argument = "x-max-length", .value = 20},
+    {"publish, declare with a limit in bytes", {{1, 9}, {1, 11}, {1, 11}},
+     .step = publish_and_declare_at_bytes, .argument = "x-max-length-bytes", .value = 590},
+    {"publish, declare with priorities", {{0, 5}, {0, 5}},
+     .step = publish_and_declare, .argument = "x-max-priority", .value = 5},
+    {"publish with an expiration, declare", {{1, 9}, {1, 11}, {1, 11}},
+     .step = publish_and_declare, .expiration = "60000"},
+    {"publish 20 kB, declare", {{1, 9}, {1, 11}, {1, 17}},
+     .step = publish_and_declare, .bytes = 20000},
+    {"publish 300 kB, declare", {{1, 21}, {3, 26}, {2, 23}},
+     .step = publish_and_declare, .bytes = 300000, .content = EMPTY},
+    {"get from an empty queue", {{0, 5}, {0, 5}, {0, 5}},
+     .step = get_without_ack, .content = EMPTY},
+    {"get without an acknowledgement", {{0, 5}, {0, 5}, {0, 5}},
+     .step = get_without_ack, .content = BACKLOG},
+    {"get, acknowledge", {{0, 5}, {0, 5}, {0, 5}},
+     .step = get_and_acknowledge, .content = BACKLOG},
+    {"get, acknowledge, count", {{2, 36}, {2, 38}, {2, 38}},
+     .step = get_acknowledge_and_count, .content = BACKLOG},
+    {"get, acknowledge, count with a TTL", {{2, 36}, {2, 38}, {2, 38}},
+     .step = get_acknowledge_and_count, .content = BACKLOG, .argument = "x-message-ttl", .value = 60000},
+    {"get, acknowledge, declare", {{2, 36}, {2, 38}, {2, 38}},
+     .step = get_acknowledge_and_declare, .content = BACKLOG},
+    {"get, acknowledge, commit", {{2, 12}, {2, 16}, {2, 16}},
+     .step = get_acknowledge_and_commit, .prepare = select_transactions, .content = BACKLOG},
+    {"get on a new channel", {{4, 24}, {4, 34}, {4, 38}},
+     .step = get_on_a_new_channel},
+    {"get on a new channel, rarely", {{4, 24}, {4, 32}, {4, 32}},
+     .step = get_on_a_new_channel, .is_rare = true},
+    {"get without an acknowledgement on a new channel", {{4, 24}, {4, 31}, {4, 32}},
+     .step = get_without_ack_on_a_new_channel, .content = BACKLOG},
+    {"get and requeue on a new channel", {{4, 24}, {4, 31}, {4, 32}},
+     .step = get_and_requeue_on_a_new_channel, .content = BACKLOG},
+    {"acknowledge, receive the next", {{0, 5}, {0, 5}, {0, 5}},
+     .step = receive_and_acknowledge, .prepare = start_worker, .content = BACKLOG},
+    {"acknowledge a delivery, count", {{1, 34}, {1, 36}, {1, 36}},
+     .step = acknowledge_and_count, .prepare = start_worker, .content = BACKLOG},
+    {"consume, cancel", {{2, 12}, {2, 16}, {2, 22}},
+     .step = consume_and_cancel},
+    {"consume, cancel with a prefetch of 1", {{2, 62}, {2, 64}, {2, 64}, {0, 6}},
+     .step = consume_and_cancel, .prepare = set_prefetch},
+    {"consume, cancel, requeue", {{2, 61}, {2, 64}, {2, 64}},
+     .step = consume_cancel_and_requeue, .prepare = set_prefetch, .content = BACKLOG},
+    {"consume, cancel, acknowledge", {{2, 61}, {2, 64}, {2, 64}},
+     .step = consume_cancel_and_acknowledge, .prepare = set_prefetch, .content = BACKLOG},
+    {"consume on a new channel", {{3, 18}, {3, 24}, {3, 30}, {0, 11}},
+     .step = consume_on_a_new_channel},
+    {"purge", {{0, 5}, {1, 9}, {1, 9}},
+     .step = purge},
+    {"HTTP: get", {{4, 24}, {4, 33}, {4, 33}},
+     .step = take_over_http},
+    {"HTTP: get, rarely", {{4, 23}, {4, 31}, {4, 31}},
+     .step = take_over_http, .is_rare = true},
+    {"HTTP: get and requeue", {{4, 24}, {4, 33}, {4, 34}},
+     .step = peek_over_http},
+    {"AMQP 1.0: send", {{1, 7}, {1, 9}, {1, 9}, {1, 12}},
+     .step = amqp10_send, .prepare = begin_publishing, .dialect = DIALECT_AMQP10},
+    {"AMQP 1.0: one credit, accept", {{0, 5}, {0, 5}, {0, 5}},
+     .step = receive_with_one_credit, .prepare = attach_receiver, .dialect = DIALECT_AMQP10, .content = BACKLOG},
+    {"AMQP 1.0: drain one credit, accept", {{2, 35}, {2, 37}, {2, 37}},
+     .step = receive_without_waiting, .prepare = attach_receiver, .dialect = DIALECT_AMQP10},
+    {"AMQP 1.0: attach, detach", {{3, 17}, {3, 23}, {3, 29}, {0, 10}},
+     .step = attach_and_detach, .dialect = DIALECT_AMQP10},
+    {"STOMP: send", {{1, 7}, {1, 9}, {1, 9}, {1, 12}},
+     .step = stomp_send, .dialect = DIALECT_STOMP},
+    {"STOMP: acknowledge, receive the next", {{0, 5}, {0, 5}, {0, 5}},
+     .step = stomp_receive_and_acknowledge, .prepare = stomp_subscribe, .dialect = DIALECT_STOMP, .content = BACKLOG},
+    {"STOMP: subscribe, unsubscribe", {{3, 17}, {3, 23}, {3, 29}, {0, 11}},
+     .step = stomp_subscribe_and_unsubscribe, .dialect = DIALECT_STOMP},
+    {"MQTT: publish at QoS 1", {{1, 7}, {1, 9}, {1, 9}, {1, 12}},
+     .step = publish_in_dialect, .dialect = DIALECT_MQTT},
+    {"Stream protocol: publish", {[STREAM] = {1, 11}},
+     .step = publish_in_dialect, .prepare = begin_publishing, .dialect = DIALECT_STREAM},
+};
+// clang-format on
+
+START_TEST(a_request_waits_for_what_its_row_says)
+{
+    check_row(&ROWS[_i]);
+}
+END_TEST
+
+int main(void)
+{
+    TCase *tests = tcase_create("waits");
+    tcase_set_timeout(tests, 120);
+    tcase_add_loop_test(tests, a_request_waits_for_what_its_row_says, 0, sizeof(ROWS) / sizeof(ROWS[0]));
+    return suite_run("request waits", tests);
+}
