@@ -12,6 +12,8 @@ import pytest
 
 SMALL_WAL = "warren.wal_file_bytes = 4MiB\nwarren.memtable_bytes = 8MiB\n"
 MKFS_OPTIONS = {"ext4": ("-F", "-m", "0", "-b", "4096"), "xfs": ("-f",)}
+# XFS would refuse the copy of a file system that is still alive in another mount namespace.
+MOUNT_OPTIONS = {"ext4": "loop,noatime", "xfs": "loop,noatime,nouuid"}
 SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2  # See ioctl_xfs_goingdown(2). ext4 has the same request.
 
 
@@ -25,7 +27,7 @@ class Volume:
     def __init__(self, path, image, mib, kind="ext4"):
         if os.geteuid() != 0 or not shutil.which(f"mkfs.{kind}"):
             pytest.skip(f"a volume needs root and mkfs.{kind}")
-        self.path, self.image = Path(path), Path(image)
+        self.path, self.image, self.kind = Path(path), Path(image), kind
         self.ballast = self.path / "ballast"
         self.is_frozen = False
         self.path.mkdir(exist_ok=True)
@@ -35,10 +37,13 @@ class Volume:
         before = self.image.with_suffix(".before")
         self.path.rename(before)
         self.path.mkdir()
-        run("mount", "-o", "loop,noatime", self.image, self.path)
+        self.mount()
         run("cp", "-a", f"{before}/.", self.path)
         run("sync", "--file-system", self.path)
         shutil.rmtree(before)
+
+    def mount(self):
+        run("mount", "-o", MOUNT_OPTIONS[self.kind], self.image, self.path)
 
     def free_mib(self):
         stats = os.statvfs(self.path)
@@ -88,7 +93,7 @@ class Volume:
         run("umount", "--lazy", self.path)
         run("cp", "--sparse=always", self.image, copy)
         copy.replace(self.image)
-        run("mount", "-o", "loop,noatime", self.image, self.path)
+        self.mount()
 
     def empty(self):
         for entry in self.path.iterdir():
