@@ -7,6 +7,7 @@ STRIP   ?= strip
 VERSION := $(shell sed -n 's/^\#define WARREN_VERSION "\(.*\)"/\1/p' node/base/version.h)
 TO       = $(DESTDIR)$(PREFIX)
 UNIT_DIR ?= $(PREFIX)/lib/systemd/system
+NEEDRESTART = $(DESTDIR)/etc/needrestart/conf.d/warren.conf
 RABBITMQ_TOOLS := rabbitmqctl rabbitmq-diagnostics rabbitmq-queues rabbitmq-streams rabbitmq-upgrade rabbitmq-plugins
 
 .PHONY: install uninstall deb portable rpm docs dist config-reference
@@ -27,6 +28,7 @@ install: all $(if $(filter 1,$(PGO)),pgo)
 	install -m644 -Dt "$(TO)/share/doc/warren" deploy/warren.conf README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md
 	for folder in docs docs/*/; do install -m644 -Dt "$(TO)/share/doc/warren/$$folder" $$folder/*.* || exit; done
 	install -m644 -Dt "$(TO)/share/warren/monitoring" deploy/monitoring/alerts.yml deploy/monitoring/dashboard.json
+	install -m644 -t "$(TO)/share/warren" deploy/systemd/needrestart.conf
 	install -m644 $(B)/console/licenses.txt "$(TO)/share/doc/warren/console-licenses.txt"
 	install -m644 -D deploy/systemd/warren.sysusers "$(TO)/lib/sysusers.d/warren.conf"
 	umask 022; sed 's|@PREFIX@|$(PREFIX)|' deploy/systemd/warren.service.in >"$(DESTDIR)$(UNIT_DIR)/warren.service"
@@ -39,6 +41,7 @@ install: all $(if $(filter 1,$(PGO)),pgo)
 ifneq ($(filter /usr /usr/local,$(PREFIX)),)
 	if [ -n "$(DESTDIR)" ] || [ -w /etc ]; then \
 	  install -d "$(DESTDIR)/etc/warren/conf.d" && \
+	  { [ -e "$(NEEDRESTART)" ] || install -m644 -D deploy/systemd/needrestart.conf "$(NEEDRESTART)"; } && \
 	  { [ -e "$(DESTDIR)/etc/warren/warren.conf" ] || install -m644 deploy/warren.conf "$(DESTDIR)/etc/warren"; }; \
 	fi
 endif
@@ -51,6 +54,9 @@ uninstall:
 	  "$(TO)/share/man/man5/warren.conf.5" "$(TO)/share/bash-completion/completions/warrenctl" \
 	  "$(TO)/share/zsh/site-functions/_warrenctl" "$(TO)/share/fish/vendor_completions.d/warrenctl.fish"
 	rm -rf "$(TO)/lib/warren" "$(TO)/share/warren" "$(TO)/share/doc/warren"
+ifneq ($(filter /usr /usr/local,$(PREFIX)),)
+	[ ! -w "$(NEEDRESTART)" ] || rm "$(NEEDRESTART)"
+endif
 
 # stage FOLDER, TOOLS: gets a package's tools, and begins the command that installs its files.
 stage = command -v dpkg-query >/dev/null || { echo "make $@ needs Debian or Ubuntu" >&2; exit 1; }; \

@@ -39,6 +39,7 @@ cp -a %{_sourcedir}/root/. %{buildroot}
 %dir /etc/warren/conf.d
 %config(noreplace) %attr(640, root, warren) /etc/warren/warren.conf
 %config(noreplace) /etc/logrotate.d/warren
+%config(noreplace) /etc/needrestart/conf.d/warren.conf
 
 # The scripts are those of the Debian package, with dpkg's arguments. rpm passes the number of versions
 # that will be installed, and needs the group before it unpacks the files.

@@ -76,6 +76,19 @@ def test_a_staged_install_keeps_the_configuration_and_can_be_undone(tmp_path):
     assert (tmp_path / "etc/warren/warren.conf").read_text() == "heartbeat = 1\n"
 
 
+def test_needrestart_leaves_the_service_alone(tmp_path):
+    """needrestart evaluates each file as Perl, and skips a service whose pattern in override_rc has 0."""
+    make_built("install", f"DESTDIR={tmp_path}")
+    script = """%nrconf = (override_rc => {qr(^dbus) => 0});
+        do shift or $@ and die $@;
+        for $unit (@ARGV) {
+            print "$unit " if grep { $unit =~ /$_/ && !$nrconf{override_rc}{$_} } keys %{$nrconf{override_rc}}
+        }"""
+    for file in "etc/needrestart/conf.d/warren.conf", "usr/local/share/warren/needrestart.conf":
+        skipped = run("perl", "-e", script, tmp_path / file, "dbus.service", "ssh.service", "warren.service")
+        assert skipped.split() == ["dbus.service", "warren.service"]
+
+
 @pytest.mark.long
 def test_the_package_names_its_libraries_and_holds_the_service():
     make_built("deb")
@@ -87,6 +100,9 @@ def test_the_package_names_its_libraries_and_holds_the_service():
                  "etc/warren/warren.conf", "usr/share/bash-completion/completions/warrenctl",
                  "usr/share/warren/monitoring/alerts.yml", "usr/share/warren/monitoring/dashboard.json"):
         assert re.search(rf"root/root .* \./{path}$", listing, re.M), path
+    conffiles = run("dpkg-deb", "--info", package, "conffiles").split()
+    assert "/etc/needrestart/conf.d/warren.conf" in conffiles
+    assert sorted(conffiles) == sorted(re.findall(r"^-.* \.(/etc/.*)$", listing, re.M))
 
 
 def test_the_make_targets_keep_the_clusters_data_until_it_is_reset(box):
