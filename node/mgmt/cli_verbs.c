@@ -26,11 +26,12 @@ static const struct mgmt_op node_ops[] = {
      .flags = MGMT_IN_CLI,
      .timeout_s = 120},
     {.name = "rolling_restart",
-     .usage = "[--hold-level]",
+     .usage = "[--hold-level] [--min-ready SECONDS]",
      .help =
          "Restarts all nodes in turn without downtime, each with the program that is now installed on its "
          "host. It first has every node check its configuration, stops at the first trouble, and goes on "
-         "from there when it is run again. --hold-level keeps a way back from an upgrade, and "
+         "from there when it is run again. A restarted node must stay well for 10 seconds, or for those of "
+         "--min-ready, before the next stops. --hold-level keeps a way back from an upgrade, and "
          "--dry-run prints the plan. The timeout applies to each wait.",
      .flags = MGMT_IN_CLI,
      .timeout_s = 300},

@@ -15,8 +15,8 @@ from injection import needs_strace, slow_syncs
 from installation import Installation
 from volumes import SMALL_WAL
 from waiting import LIMIT_S, wait_until
-from warren import (LEVEL, PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, check_deliveries,
-                    release_build, report_time)
+from warren import (LEVEL, PREVIOUS_RELEASE, ROLLING_RESTART, Cluster, Consumer, Publisher, build,
+                    check_deliveries, release_build, report_time)
 
 NODES = ("n1", "n2", "n3")
 NEW_SECRET = "a-new-secret-that-is-long-enough-for-tls"
@@ -43,14 +43,14 @@ def restarts(cluster):
 
 
 def refusal(cluster, *options, node="n1"):
-    result = cluster.ctl(node, "rolling_restart", *options, check=False)
+    result = cluster.ctl(node, *ROLLING_RESTART, *options, check=False)
     assert result.returncode != 0, result.stdout
     return result.stderr
 
 
-def begin(cluster, node):
+def begin(cluster, node, words=ROLLING_RESTART):
     socket_path = f"{cluster.root}/{node}/control.sock"
-    return subprocess.Popen([f"{build}/warrenctl", "--socket", socket_path, "rolling_restart"], text=True,
+    return subprocess.Popen([f"{build}/warrenctl", "--socket", socket_path, *words], text=True,
                             stdout=subprocess.PIPE, stderr=subprocess.PIPE)
 
 
@@ -158,12 +158,12 @@ def test_it_changes_the_secret_and_turns_on_tls_but_only_step_by_step(three):
 
     files = {file: file.read_text() for file in (Path(three.root, f"{node}.conf") for node in NODES)}
     configure("warren.cluster_secret_accepted = local-cluster")
-    three.ctl("n2", "rolling_restart")
+    three.ctl("n2", *ROLLING_RESTART)
     configure("warren.cluster.tls.auth = secret")
     assert "from off to require" in refusal(three, "-t", "20") and restarts(three) == [1, 1, 1]
     for mode in "accept", "prefer", "require":
         configure(f"warren.cluster.tls.auth = secret\nwarren.cluster.tls.mode = {mode}")
-        three.ctl("n2", "rolling_restart")
+        three.ctl("n2", *ROLLING_RESTART)
     configure("")
     assert "from require to off" in refusal(three, "-t", "20")
     tls = Path(three.root, "tls")
@@ -212,7 +212,7 @@ def test_a_second_run_goes_on_where_the_first_has_ended(three, installation):
     fail_at_n3(three, installation)
     assert restarts(three) == [1, 1, 0] and three.takes_clients("n3")
     with with_line(three, "n2", "heartbeat = 31"):  # n2 is out of date again.
-        result = three.json("n3", "rolling_restart", "--hold-level")
+        result = three.json("n3", *ROLLING_RESTART, "--hold-level")
     assert result["restarted"] == ["n2@localhost", "n3@localhost"] and restarts(three) == [1, 2, 1]
     assert "31" in json.dumps(three.json("n2", "environment"))
     assert three.json("n1", "cluster_status")["cluster_level_is_held"]
@@ -241,6 +241,38 @@ def test_a_second_run_sees_a_change_that_the_check_does_not_print(three, install
     assert due() == [True, True, True]
 
 
+def test_by_default_a_node_that_dies_soon_after_its_restart_is_the_only_one_to_stop(three):
+    with begin(three, "n3", ["rolling_restart"]) as command:
+        await_line(command, "n1@localhost runs Warren")
+        time.sleep(3)  # The age at which the new process dies.
+        three.do("kill", "n1")
+        assert command.wait(LIMIT_S) == 70
+        assert "n1@localhost has not stayed well after its restart" in command.stderr.read()
+    assert restarts(three) == [1, 0, 0] and three.takes_clients("n2") and three.takes_clients("n3")
+
+    # A supervisor starts it again. The second run skips it, and still must not trust it.
+    three.do("start", "n1")
+    three.do("await", "n1")
+    with begin(three, "n3", ["rolling_restart", "--min-ready", "600"]) as command:
+        await_line(command, "Watching the restarted nodes for 600 s")
+        command.send_signal(signal.SIGSTOP)
+        try:
+            for step in "kill", "start", "await":
+                three.do(step, "n1")
+        finally:
+            command.send_signal(signal.SIGCONT)
+        assert command.wait(LIMIT_S) == 70
+        error = command.stderr.read()
+    assert "n1@localhost has not stayed well" in error and error.endswith("No node was stopped.\n")
+    assert restarts(three) == [1, 0, 0]
+
+
+@pytest.mark.parametrize("seconds", ["soon", "-1", "1.5", "86401"])
+def test_the_time_of_the_watch_is_checked(single, seconds):
+    result = single.ctl("n1", "rolling_restart", f"--min-ready={seconds}", check=False)
+    assert result.returncode == 64 and "--min-ready takes whole seconds" in result.stderr
+
+
 def test_after_an_interrupt_no_node_stays_drained(three):
     three.ctl("n2", "drain")  # It goes first, since the others would wait for it.
     with begin(three, "n1") as command:
@@ -248,7 +280,7 @@ def test_after_an_interrupt_no_node_stays_drained(three):
         command.send_signal(signal.SIGINT)
         assert command.wait(LIMIT_S) == 75 and "interrupted" in command.stderr.read()
     assert all(three.takes_clients(node) for node in NODES)
-    assert "n2@localhost has restarted since" in three.ctl("n1", "rolling_restart").stdout
+    assert "n2@localhost has restarted since" in three.ctl("n1", *ROLLING_RESTART).stdout
     assert restarts(three) == [1, 1, 1]
 
 
@@ -330,7 +362,7 @@ def test_it_waits_for_a_replica_that_is_catching_up():
             wait_until(lambda: "MB left" in cluster.json("n2", "restart_check").get("reason", ""), "a lag")
             assert "replicas of 1 queue are catching up" in refusal(cluster, "-t", "2")
             assert restarts(cluster) == [0, 0, 0]
-        cluster.ctl("n1", "rolling_restart")
+        cluster.ctl("n1", *ROLLING_RESTART)
         assert restarts(cluster) == [1, 1, 1]
 
 
@@ -339,7 +371,7 @@ def test_the_first_process_of_a_container_restarts(installation):
     wrapper = "unshare --user --map-root-user --pid --kill-child --mount-proc"
     with Cluster(env={"WARREN_BUILD": str(installation.folder), "WARREN_WRAP": wrapper}) as cluster:
         newer = installation.upgrade()
-        cluster.ctl("n1", "rolling_restart")
+        cluster.ctl("n1", *ROLLING_RESTART)
         statuses = [cluster.json(node, "status") for node in NODES]
         assert [(status["pid"], status["warren_version"]) for status in statuses] == [(1, newer)] * 3
 
@@ -351,7 +383,7 @@ def test_a_node_that_does_not_come_back_ends_the_run(three):
             assert "timed out waiting for n2@localhost to start" in refusal(three, "-t", "10")
     assert restarts(three) == [1, 1, 0] and three.takes_clients("n1") and three.takes_clients("n3")
     three.do("start", "n2")
-    assert "n1@localhost has restarted since" in three.ctl("n1", "rolling_restart").stdout
+    assert "n1@localhost has restarted since" in three.ctl("n1", *ROLLING_RESTART).stdout
     assert restarts(three) == [1, 2, 1]
 
 
@@ -364,7 +396,7 @@ def test_it_waits_for_a_stream_that_is_catching_up(three):
         Backlog(three, "events").add(200)
         three.do("resume", "n3")
         wait_until(lambda: "catching up" in three.json("n2", "restart_check").get("reason", ""), "a lag")
-    three.ctl("n1", "rolling_restart")
+    three.ctl("n1", *ROLLING_RESTART)
     assert restarts(three) == [1, 1, 1]
 
 
@@ -373,6 +405,6 @@ def test_five_nodes_are_restarted_from_another_host():
     with Cluster(5) as cluster:
         cluster.declare("n1", "orders")
         target = f"n2@localhost=127.0.0.1:{cluster.port('n2', 'cluster')}"
-        command = [f"{build}/warrenctl", "-n", target, "--erlang-cookie", "local-cluster", "rolling_restart"]
+        command = [f"{build}/warrenctl", "-n", target, "--erlang-cookie", "local-cluster", *ROLLING_RESTART]
         output = subprocess.check_output(command, text=True, timeout=2 * LIMIT_S)
         assert output.endswith("Restarted 5 of 5 nodes.\n") and restarts(cluster) == [1, 1, 1]

@@ -14,6 +14,8 @@ QUORUM = {"x-queue-type": "quorum"}
 # For the `env` of a Cluster. Most tests want quorum queues, in words that the previous release understands too.
 QUORUM_BY_DEFAULT = {"WARREN_QUEUE_DEFAULT": "default_queue_type = quorum"}
 AS_SHIPPED = {"WARREN_QUEUE_DEFAULT": ""}  # As `make cluster`, with warren.default_engine = raft.
+# The command without its watch of ten seconds for each node.
+ROLLING_RESTART = ("rolling_restart", "--min-ready", "0")
 PREVIOUS_RELEASE = "55042441"  # As in tests/suites.mk.
 LEVEL = 10  # As in node/base/level.h.
 IS_BENCH = "WARREN_BENCH" in os.environ

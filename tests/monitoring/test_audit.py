@@ -9,7 +9,7 @@ import pytest
 
 from commands import run
 from lone_node import Node
-from warren import Cluster, build
+from warren import ROLLING_RESTART, Cluster, build
 
 SECRET = "a1" * 16
 ENCRYPTED = f"warren.cluster_secret = {SECRET}\nwarren.cluster.tls.auth = secret\n"
@@ -65,7 +65,7 @@ def test_the_account_is_the_callers_whatever_the_environment_or_the_request_says
 
 def test_each_node_of_a_rolling_restart_says_once_who_has_stopped_it():
     with Cluster(3) as cluster:
-        cluster.ctl("n1", "rolling_restart")
+        cluster.ctl("n1", *ROLLING_RESTART)
         for name in ("n1", "n2", "n3"):
             found = re.findall(r"audit: (.*?)[ ,].*: rolling_restart: (.*)", cluster.do("logs", name).stdout)
             assert found == [("account", "ok")]

@@ -5,7 +5,7 @@ from pathlib import Path
 from certificates import Identity
 from installation import Installation
 from netns import NetCluster
-from warren import PREVIOUS_RELEASE, build, release_build
+from warren import PREVIOUS_RELEASE, ROLLING_RESTART, build, release_build
 
 
 class Hosts(NetCluster):
@@ -30,7 +30,7 @@ class Hosts(NetCluster):
 
 
 def warnings(hosts, *options):
-    said = hosts.ctl("n1", "rolling_restart", *options).stderr
+    said = hosts.ctl("n1", *ROLLING_RESTART, *options).stderr
     return re.findall(r"Warning: the upgrade closes the \w+ port (\d+) of (n\d)", said)
 
 

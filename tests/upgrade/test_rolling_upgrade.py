@@ -11,8 +11,8 @@ from installation import Installation
 from probe import CONFIRMED, publish_to_stream, read_until
 from raw_client import login
 from waiting import wait_until
-from warren import (LEVEL, PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, check_deliveries,
-                    release_build)
+from warren import (LEVEL, PREVIOUS_RELEASE, ROLLING_RESTART, Cluster, Consumer, Publisher, build,
+                    check_deliveries, release_build)
 
 NODES = ("n1", "n2", "n3")
 KINDS = ("quorum", "classic", "stream")
@@ -251,7 +251,7 @@ def test_rolling_restart_upgrades_under_load_and_a_held_cluster_goes_back(tmp_pa
         for load in loads:
             load.await_confirms()
         installation.install(build)
-        cluster.ctl("n1", "rolling_restart", *["--hold-level"] * is_held)
+        cluster.ctl("n1", *ROLLING_RESTART, *["--hold-level"] * is_held)
         assert versions(cluster) == {installation.version} != {old_version}
         if is_held:
             for node in NODES:

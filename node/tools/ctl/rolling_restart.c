@@ -21,12 +21,16 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+enum { MIN_READY_DEFAULT_S = 10, MIN_READY_MAX_S = 86400, WATCH_PERIOD_MS = 200, WATCH_ANSWER_MS = 10000 };
+
 struct run {
     struct target *target;
     json_t *nodes;  // What restart_inspect has said of each, with its "node", in the order of their turns.
-    json_t *restarted;  // Names.
-    size_t due;         // The nodes that this run has yet to restart.
-    json_t *error;      // The first trouble, or NULL.
+    json_t *restarted;     // Names.
+    json_t *watched;       // The process of each node that this run, or an unfinished one, has restarted.
+    uint64_t min_ready_s;  // How long those must stay well before the next node stops.
+    size_t due;            // The nodes that this run has yet to restart.
+    json_t *error;         // The first trouble, or NULL.
 };
 
 // A request that is repeated until it succeeds.
@@ -225,6 +229,9 @@ static void make_plan(struct run *r)
                             !is_in_a_plan(r, text_at(node, "installation"));
         json_object_set_new(node, "is_due", json_boolean(is_due));
         r->due += is_due;
+        if (!is_due) {
+            json_object_set(r->watched, text_at(node, "node"), json_object_get(node, "process"));
+        }
     }
 }
 
@@ -282,6 +289,50 @@ static void hand_out_plan(struct run *r)
     buf_deinit(&plan);
 }
 
+// ---- Watching the nodes that have restarted ----
+
+// A supervisor may start a node again at once, so it is not enough that the node answers.
+static void check_restarted_node(struct run *r, const char *name, const char *process)
+{
+    json_t *request = request_for(r, name, await_next.verb, json_pack("[s]", "none"));
+    json_t *answer = ask(r, request, WATCH_ANSWER_MS);
+    const char *present = text_at(json_object_get(answer, "object"), "process");
+    if (strcmp(present, process) != 0) {
+        r->error = cli_error(EXIT_SOFTWARE, "%s has not stayed well after its restart: %s. See its log.",
+                             name, *present ? "it has ended and started again" : obstacle_in(answer));
+    }
+    json_decref(answer);
+    json_decref(request);
+}
+
+static void check_restarted_nodes(struct run *r)
+{
+    const char *name;
+    json_t *process;
+    json_object_foreach(r->watched, name, process)
+    {
+        if (!r->error) {
+            check_restarted_node(r, name, json_string_value(process));
+        }
+    }
+}
+
+static void watch_restarted_nodes(struct run *r)
+{
+    if (r->error || r->min_ready_s == 0 || json_object_size(r->watched) == 0) {
+        return;
+    }
+    say(r, "Watching the restarted nodes for %llu s ...", (unsigned long long)r->min_ready_s);
+    const uint64_t end_ms = client_now_ms() + r->min_ready_s * 1000;
+    while (!r->error && client_now_ms() < end_ms) {
+        client_pause_ms(WATCH_PERIOD_MS);
+        if (interrupt_is_pending()) {
+            r->error = cli_error(EXIT_TEMPFAIL, "the command was interrupted.");
+        }
+        check_restarted_nodes(r);
+    }
+}
+
 // ---- Restarting ----
 
 static void revive(const struct run *r, const json_t *node)
@@ -308,6 +359,7 @@ static void stop_node(struct run *r, json_t *node)
         json_object_set(node, "installed_version", json_object_get(again, "installed_version"));
     }
     json_decref(again);
+    check_restarted_nodes(r);
     if (r->error) {
         return;
     }
@@ -334,12 +386,14 @@ static void restart_node(struct run *r, json_t *node)
     }
     if (!r->error) {
         json_array_append_new(r->restarted, json_string(name));
+        json_object_set(r->watched, name, json_object_get(next, "process"));
     }
     json_decref(take_step(r, &await_catch_up, name, json_array()));
     if (!r->error) {
         say(r, "%s runs Warren %s, and has caught up.", name, text_at(next, "version"));
     }
     json_decref(next);
+    watch_restarted_nodes(r);
 }
 
 // Adds to the error how far the run has come, and how to go on.
@@ -364,6 +418,7 @@ static void restart_nodes(struct run *r)
         }
     }
     hand_out_plan(r);
+    watch_restarted_nodes(r);  // The run that restarted them may have ended because one of them fails.
     for (size_t i = 0; i < json_array_size(r->nodes) && !r->error; i++) {
         if (flag_at(json_array_get(r->nodes, i), "is_due")) {
             restart_node(r, json_array_get(r->nodes, i));
@@ -394,11 +449,22 @@ static json_t *success(const struct run *r)
 
 json_t *rolling_restart_run(struct target *t)
 {
+    const char *min_ready = command_option(t->command, "min-ready");
+    uint64_t min_ready_s = MIN_READY_DEFAULT_S;
+    if (min_ready && !mgmt_parse_number(min_ready, MIN_READY_MAX_S, &min_ready_s)) {
+        return cli_error(EXIT_USAGE,
+                         "Error (argument validation): --min-ready takes whole seconds from 0 to %d",
+                         MIN_READY_MAX_S);
+    }
     json_t *status = target_ask_verb(t, "cluster_status", command_timeout_ms(t->command));
     if (!answer_is_ok(status)) {
         return status;
     }
-    struct run r = {.target = t, .nodes = json_array(), .restarted = json_array()};
+    struct run r = {.target = t,
+                    .nodes = json_array(),
+                    .restarted = json_array(),
+                    .watched = json_object(),
+                    .min_ready_s = min_ready_s};
     inspect_nodes(&r, json_object_get(json_object_get(status, "object"), "disk_nodes"));
     json_decref(status);
     if (!r.error) {
@@ -420,5 +486,6 @@ json_t *rolling_restart_run(struct target *t)
     json_t *answer = r.error ? r.error : success(&r);
     json_decref(r.nodes);
     json_decref(r.restarted);
+    json_decref(r.watched);
     return answer;
 }
