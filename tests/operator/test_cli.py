@@ -170,6 +170,18 @@ def test_names_are_escaped_in_csv(nasty):
     assert keys == {"tab\there", "line\nbreak", "esc\\x1b[31m", "nul\\x00after", "'=1+1", 'quo"te,comma'}
 
 
+def test_csv_quotes_every_field_as_rabbitmq_does(single):
+    """RabbitMQ 4.3 prints these lines."""
+    single.declare("n1", 'q"x', {"x-queue-type": "classic"})
+    lines = single.ctl("n1", "list_queues", "name", "messages", "durable", "policy", "--formatter",
+                       "csv").stdout.splitlines()
+    assert lines[0] == '"name","messages","durable","policy"' and '"q""x","0","true",""' in lines
+    lines = single.ctl("n1", "list_bindings", "source_name", "destination_name", "arguments", "--formatter",
+                       "csv").stdout.splitlines()
+    single.ctl("n1", "delete_queue", 'q"x')
+    assert '"","q""x",""' in lines
+
+
 def test_names_are_exact_in_json(nasty):
     rows = nasty.json("n1", "list_bindings", "source_name", "routing_key")
     assert {row["routing_key"] for row in rows if row["source_name"] == "nasty"} == set(NASTY)

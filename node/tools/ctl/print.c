@@ -81,20 +81,23 @@ static bool is_one_of(uint8_t byte, const char *set)
     return byte != '\0' && strchr(set, byte);
 }
 
-// RFC 4180. A text that a spreadsheet would run as a formula gets an apostrophe in front.
+static bool is_empty(json_t *value)
+{
+    return json_is_null(value) || (json_is_array(value) && json_array_size(value) == 0) ||
+           (json_is_object(value) && json_object_size(value) == 0);
+}
+
+// RFC 4180, with quotes around every field as in RabbitMQ. A text that a spreadsheet would run as a formula
+// gets an apostrophe in front.
 static void put_csv_cell(struct buf *out, json_t *value)
 {
     struct buf json = {0};
-    if (!json_is_string(value)) {
+    if (!json_is_string(value) && !is_empty(value)) {
         json_append(&json, value);
     }
     const struct span text = json_is_string(value) ? span_of_json(value) : buf_span(&json);
-    bool is_quoted = false;
-    for (size_t i = 0; i < text.len; i++) {
-        is_quoted |= is_one_of(text.ptr[i], ",\"\t\r\n");
-    }
     const bool is_formula = json_is_string(value) && text.len > 0 && is_one_of(text.ptr[0], "=+-@\t\r");
-    buf_printf(out, "%s%s", is_quoted ? "\"" : "", is_formula ? "'" : "");
+    buf_printf(out, "\"%s", is_formula ? "'" : "");
     for (size_t at = 0, end = 0; at < text.len; at = ++end) {
         while (end < text.len && !is_one_of(text.ptr[end], "\"\t\r\n")) {
             end++;
@@ -104,7 +107,7 @@ static void put_csv_cell(struct buf *out, json_t *value)
             buf_printf(out, "%c%s", text.ptr[end], text.ptr[end] == '"' ? "\"" : "");
         }
     }
-    buf_printf(out, "%s", is_quoted ? "\"" : "");
+    buf_u8(out, '"');
     buf_deinit(&json);
 }
 
