@@ -2,6 +2,7 @@
 // What a new cluster starts with, written in one command by its first node.
 #include "node/base/level.h"
 #include "node/broker/rules_internal.h"
+#include "node/config/founding.h"
 
 enum { BOOTSTRAP_TIMEOUT_MS = 10000 };
 
@@ -17,13 +18,14 @@ static void put_user(struct broker *b, const struct broker_founding *f, struct m
                                                          .patterns = {f->configure, f->write, f->read}});
 }
 
-static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c)
+static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c,
+                         uint32_t level)
 {
     vhost_record_put(b, c, f->vhost, "Default virtual host");
     if (f->user) {
         put_user(b, f, c);
     }
-    defaults_put(b, c, f->vhost, f->user, f->raises_level ? CLUSTER_LEVEL_OWN : CLUSTER_LEVEL_FLOOR);
+    defaults_put(b, c, f->vhost, f->user, level);
 }
 
 void broker_found(struct broker *b, const struct broker_founding *f, meta_done_fn *done, void *ctx)
@@ -35,8 +37,30 @@ void broker_found(struct broker *b, const struct broker_founding *f, meta_done_f
         meta_raise_level(&c, CLUSTER_LEVEL_OWN);
     }
     if (f->has_defaults) {
-        put_defaults(b, f, &c);
+        put_defaults(b, f, &c, f->raises_level ? CLUSTER_LEVEL_OWN : CLUSTER_LEVEL_FLOOR);
     }
+    metastore_submit(b->config.metastore, b->config.worker, &c, BOOTSTRAP_TIMEOUT_MS, done, ctx);
+    meta_command_deinit(&c);
+}
+
+struct broker_founding broker_founding_defaults(const struct node_config *config)
+{
+    return (struct broker_founding){.vhost = config->default_vhost,
+                                    .user = founding_user(config),
+                                    .password = config->default_pass,
+                                    .tags = (const char *const *)config->default_user_tags.items,
+                                    .tags_count = config->default_user_tags.count,
+                                    .configure = config->default_configure,
+                                    .write = config->default_write,
+                                    .read = config->default_read};
+}
+
+void broker_found_defaults(struct broker *b, const struct node_config *config, meta_done_fn *done, void *ctx)
+{
+    const struct broker_founding f = broker_founding_defaults(config);
+    struct meta_command c;
+    meta_command_init(&c);
+    put_defaults(b, &f, &c, broker_level(b));
     metastore_submit(b->config.metastore, b->config.worker, &c, BOOTSTRAP_TIMEOUT_MS, done, ctx);
     meta_command_deinit(&c);
 }

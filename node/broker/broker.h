@@ -80,6 +80,10 @@ struct broker_founding {
     const char *configure, *write, *read;
 };
 void broker_found(struct broker *b, const struct broker_founding *f, meta_done_fn *done, void *ctx);
+struct node_config;
+struct broker_founding broker_founding_defaults(const struct node_config *config);  // Only from `vhost` on.
+// Writes only the default vhost and user, for a cluster that was founded without them. It fails if either exists.
+void broker_found_defaults(struct broker *b, const struct node_config *config, meta_done_fn *done, void *ctx);
 
 // ---- what exists -------------------------------------------------------------------------------------------------
 

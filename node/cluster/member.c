@@ -151,7 +151,7 @@ bool member_start_metadata(struct cluster *n)
         log_critical(
             "the log of the metadata group is lost on this node, and with it what the node had promised. On "
             "another member: `warrenctl "
-            "forget_cluster_node --force %s`; then move %s away and start the node: it joins anew and is filled "
+            "decommission --force %s`; then move %s away and start the node: it joins anew and is filled "
             "again, without its classic queues. `warren --rescue` saves those from that directory",
             n->config->node_name, n->config->data_dir);
         n->hooks.fail(n->hooks.ctx);
@@ -378,23 +378,14 @@ static void on_founded(void *ctx, const struct meta_result *r)
 
 static void write_founding(struct cluster *n)
 {
-    struct broker_founding f = {
-        .node_name = span_str(n->config->node_name),
-        .store_id = span_of(n->identity.store_id, STORE_ID_BYTES),
-        .address = span_str(n->config->advertised_address),
-        .node_id = n->identity.node_id,
-        .replica_id = n->identity.replica_id,
-        .raises_level = !level_has_older_peer(n),
-        .has_defaults = !n->config->load_definitions && !n->config->import.source,
-        .vhost = n->config->default_vhost,
-        .user = founding_user(n->config),
-        .password = n->config->default_pass,
-        .tags = (const char *const *)n->config->default_user_tags.items,
-        .tags_count = n->config->default_user_tags.count,
-        .configure = n->config->default_configure,
-        .write = n->config->default_write,
-        .read = n->config->default_read,
-    };
+    struct broker_founding f = broker_founding_defaults(n->config);
+    f.node_name = span_str(n->config->node_name);
+    f.store_id = span_of(n->identity.store_id, STORE_ID_BYTES);
+    f.address = span_str(n->config->advertised_address);
+    f.node_id = n->identity.node_id;
+    f.replica_id = n->identity.replica_id;
+    f.raises_level = !level_has_older_peer(n);
+    f.has_defaults = !n->config->load_definitions && !n->config->import.source;
     n->is_founding = true;
     broker_found(n->broker, &f, on_founded, n);
 }

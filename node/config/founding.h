@@ -6,5 +6,5 @@
 
 // Why a cluster that is founded with this configuration would be open to anybody, or NULL.
 const char *founding_refusal(const struct node_config *c);
-// The user that a new cluster starts with, or NULL.
+// The user that a new cluster starts with, or NULL. With load_definitions, only one that was set counts.
 const char *founding_user(const struct node_config *c);

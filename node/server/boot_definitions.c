@@ -7,6 +7,7 @@
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/base/units.h"
+#include "node/config/founding.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/walk.h"
@@ -145,6 +146,20 @@ static void on_imported(void *ctx, json_t *answer)
     mgmt_release(n->mgmt, answer);
 }
 
+// Another node may have been first.
+static void on_default_user_created(void *ctx, const struct meta_result *result)
+{
+    struct node *n = ctx;
+    struct boot_definitions *d = &n->definitions;
+    d->is_running = false;
+    d->has_default_user = result->rc == RC_OK || result->rc == RC_EXISTS;
+    if (!d->has_default_user) {
+        log_warning("the default user is not created yet: %s", rc_text(result->rc));
+        d->retry_at_ns = clock_mono_ns(env_system_clock()) + retry_longest_ns(RETRY_FAILED);
+    }
+    worker_wake(n->workers[0].worker);
+}
+
 static void count_node(void *ctx, const struct broker_node *node)
 {
     (void)node;
@@ -177,6 +192,11 @@ uint64_t boot_definitions_turn(struct node *n, uint64_t now_ns)
         return UINT64_MAX;
     }
     d->is_running = true;
-    mgmt_run(n->mgmt, d->request, on_imported, n);
+    // The founding node leaves this out, because a cluster with a vhost would not wait for its nodes.
+    if (!is_in_use && !d->has_default_user && founding_user(&n->config)) {
+        broker_found_defaults(b, &n->config, on_default_user_created, n);
+    } else {
+        mgmt_run(n->mgmt, d->request, on_imported, n);
+    }
     return UINT64_MAX;
 }

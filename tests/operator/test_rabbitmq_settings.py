@@ -35,6 +35,28 @@ def test_an_mqtt_prefetch_of_zero_is_no_limit(box):
             assert [reader.expect(PUBLISH).payload for _ in range(50)] == [b"%d" % i for i in range(50)]
 
 
+@pytest.mark.parametrize("conf, env, users", [
+    ("", {"RABBITMQ_DEFAULT_USER": "app", "RABBITMQ_DEFAULT_PASS": "word"}, ["app"]),
+    ("warren.default_guest = none\ndefault_pass = word\n", {}, ["guest"]),
+    ("", {}, []),
+], ids=["environment", "only a password", "not set"])
+def test_a_default_user_that_was_set_is_created_beside_the_definitions(box, tmp_path, conf, env, users):
+    def names():
+        return [row["user"] for row in json.loads(node.ctl("list_users", "--formatter", "json").stdout)]
+
+    queue = {"vhost": "/", "name": "orders", "durable": True}
+    Path(tmp_path, "d.json").write_text(json.dumps({"vhosts": [{"name": "/"}], "queues": [queue]}))
+    with Node(box, f"{conf}load_definitions = {tmp_path}/d.json\n", env=env).start() as node:
+        assert names() == users
+        for user in users:
+            with node.connect(user=user, password="word") as connection:
+                assert connection.channel().basic_get("orders")[0] is None
+            node.ctl("delete_user", user)
+            node.stop()
+            node.start()
+            assert names() == []
+
+
 def test_a_priority_in_definitions_may_be_written_as_a_real_number(box, tmp_path):
     policy = {"vhost": "/", "name": "p", "pattern": "", "definition": {"max-length": 1}, "priority": 1.0}
     Path(tmp_path, "d.json").write_text(json.dumps({"vhosts": [{"name": "/"}], "policies": [policy]}))
