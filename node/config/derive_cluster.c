@@ -144,8 +144,9 @@ static enum rc read_secret(struct loader *l, const char *key, const char *path, 
     struct node_config *c = l->config;
     const char *secret = files_read_secret(c, path);
     if (!secret || secret[0] == '\0') {
+        const char *why = errno == EILSEQ ? "it is UTF-16; save it as UTF-8" : strerror(errno);
         return loader_fail(l, origin, "cannot read a secret from %s: %s", path,
-                           secret ? "its first line is empty" : strerror(errno));
+                           secret ? "its first line is empty" : why);
     }
     struct config_setting *s = setting_put(c, key, secret, config_text(c, "file %s", path));
     s->is_secret = true;

@@ -3,6 +3,7 @@
 //
 // Only a default file that does not exist may be skipped. Any other failure stops the start, because a node
 // that silently runs on defaults forms a cluster of its own and admits guest.
+#include "node/base/byte_order_mark.h"
 #include "node/config/loader.h"
 #include <dirent.h>
 #include <errno.h>
@@ -35,10 +36,18 @@ int files_read_whole(const char *path, struct buf *out)
 char *files_read_secret(struct node_config *c, const char *path)
 {
     struct buf text = {0};
-    const int failure = files_read_whole(path, &text);
+    int failure = files_read_whole(path, &text);
+    if (!failure && byte_order_mark_is_utf16(buf_span(&text))) {
+        failure = EILSEQ;
+    }
     buf_u8(&text, 0);
-    const char *line = (const char *)text.ptr;
-    char *secret = failure ? NULL : config_text(c, "%.*s", (int)strcspn(line, "\r\n"), line);
+    const char *line = (const char *)byte_order_mark_skip(buf_span(&text)).ptr;
+    line += strspn(line, " \t");
+    size_t len = strcspn(line, "\r\n");
+    while (len > 0 && (line[len - 1] == ' ' || line[len - 1] == '\t')) {
+        len--;
+    }
+    char *secret = failure ? NULL : config_text(c, "%.*s", (int)len, line);
     buf_deinit(&text);
     errno = failure;
     return secret;

@@ -122,7 +122,7 @@ const struct config_key config_cluster_keys[] = {
     {"warren.cluster_secret", KEY_SECRET(cluster_secret), NULL,
      "The secret that all nodes of a cluster share."},
     {"warren.cluster_secret_file", KEY_FILE(cluster_secret_file), NULL,
-     "A file whose first line is the cluster secret."},
+     "A file whose first line is the cluster secret. Blanks around it and a byte order mark are ignored."},
     {"warren.cluster_secret_accepted", KEY_SECRET(cluster_secret_accepted), NULL,
      "A second secret that also counts, so that the secret can be changed one node at a time."},
     {"warren.cluster_secret_accepted_file", KEY_FILE(cluster_secret_accepted_file), NULL,

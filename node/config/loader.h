@@ -84,7 +84,8 @@ MUST_USE enum rc files_read_all(struct loader *l);
 MUST_USE enum rc files_include(struct loader *l, const char *from, const char *pattern, const char *origin);
 // Appends a file of at most 4 MiB. Returns 0 or the system's error number.
 int files_read_whole(const char *path, struct buf *out);
-// Reads the first line of a file that holds a secret. Returns NULL, with errno set, if it cannot.
+// Reads the first line of a file that holds a secret, without a byte order mark and the blanks around it.
+// Returns NULL, with errno set, if it cannot. EILSEQ means that the file is UTF-16.
 char *files_read_secret(struct node_config *c, const char *path);
 MUST_USE enum rc files_fail_to_read(struct loader *l, const char *origin, const char *path, int failure);
 // A dangling symbolic link and a path that cannot be searched count as present, so that reading them fails.

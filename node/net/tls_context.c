@@ -151,6 +151,12 @@ void tls_set_common_options(SSL_CTX *ctx)
     SSL_CTX_set_mode(ctx, SSL_MODE_RELEASE_BUFFERS);
 }
 
+bool tls_allows_version_1_3(SSL_CTX *ctx)
+{
+    const long newest = SSL_CTX_get_max_proto_version(ctx);
+    return (newest == 0 || newest >= TLS1_3_VERSION) && !(SSL_CTX_get_options(ctx) & SSL_OP_NO_TLSv1_3);
+}
+
 static enum rc set_protocol(SSL_CTX *ctx, const struct config_tls *o, struct tls_error *error)
 {
     bool has_12 = config_list_has(&o->versions, span_str("tlsv1.2"));
@@ -163,6 +169,9 @@ static enum rc set_protocol(SSL_CTX *ctx, const struct config_tls *o, struct tls
     }
     SSL_CTX_set_min_proto_version(ctx, has_12 ? TLS1_2_VERSION : TLS1_3_VERSION);
     SSL_CTX_set_max_proto_version(ctx, has_13 ? TLS1_3_VERSION : TLS1_2_VERSION);
+    if (!has_12 && !tls_allows_version_1_3(ctx)) {
+        return fail(error, "versions", TLS_1_3_IS_OFF ", and the settings allow no other version");
+    }
     tls_set_common_options(ctx);
     SSL_CTX_set_options(ctx, o->is_cipher_order_ours ? SSL_OP_CIPHER_SERVER_PREFERENCE : 0);
     return RC_OK;

@@ -21,3 +21,6 @@ int64_t tls_time_seconds(const ASN1_TIME *time);
 bool tls_certificate_names_host(X509 *certificate, const char *host);
 // The reason for the oldest error in OpenSSL's queue, which is then cleared. Never NULL.
 const char *tls_take_error(void);
+// Whether the context can speak TLS 1.3, which the host's openssl.cnf may have turned off.
+bool tls_allows_version_1_3(SSL_CTX *ctx);
+#define TLS_1_3_IS_OFF "this host's openssl.cnf turns off TLS 1.3 with MaxProtocol or Protocol"

@@ -186,6 +186,12 @@ enum rc tls_secret_create(const char *secret, const char *second, struct tls_sec
         tls_secret_destroy(s);
         return RC_SYSTEM;
     }
+    if (!tls_allows_version_1_3(s->ctx)) {
+        error->option = "auth";
+        snprintf(error->text, sizeof(error->text), TLS_1_3_IS_OFF ", and encryption by the secret needs it");
+        tls_secret_destroy(s);
+        return RC_INVALID;
+    }
     *out = s;
     return RC_OK;
 }

@@ -3,6 +3,7 @@
 #include "node/net/tls_set.h"
 #include "node/base/log.h"
 #include "node/config/cluster_tls.h"
+#include "node/net/tls_secret.h"
 #include <stdio.h>
 
 enum { EXPIRY_WARNING_S = 30 * 86400 };
@@ -54,6 +55,23 @@ static void explain(const struct tls_set *set, enum tls_use use, const struct tl
     buf_printf(out, "%s: %s: %s", origin ? origin : "default", key, why->text);
 }
 
+// The links make their own context later. This one shows a check of the configuration that they can.
+static enum rc check_secret(const struct tls_set *set, struct buf *error)
+{
+    const struct node_config *c = set->config;
+    if (c->cluster_tls_mode == CLUSTER_TLS_OFF || !cluster_tls_uses_secret(c)) {
+        return RC_OK;
+    }
+    struct tls_secret *secret;
+    struct tls_error why;
+    if (tls_secret_create(c->cluster_secret, NULL, &secret, &why) != RC_OK) {
+        explain(set, TLS_FOR_CLUSTER, &why, error);
+        return RC_INVALID;
+    }
+    tls_secret_destroy(secret);
+    return RC_OK;
+}
+
 enum rc tls_set_init(struct tls_set *set, const struct node_config *config, struct buf *error)
 {
     *set = (struct tls_set){.config = config};
@@ -65,7 +83,7 @@ enum rc tls_set_init(struct tls_set *set, const struct node_config *config, stru
             return RC_INVALID;
         }
     }
-    return RC_OK;
+    return check_secret(set, error);
 }
 
 bool tls_set_is_empty(const struct tls_set *set)

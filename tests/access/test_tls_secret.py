@@ -278,3 +278,25 @@ def test_the_configuration_is_checked(box, tmp_path, conf, error):
     assert done.returncode == (78 if error else 0), said
     assert not error or error in said
     assert "x" * 31 not in said and OLD not in said
+
+
+def test_a_secret_file_is_read_as_editors_save_it(box, tmp_path):
+    file = tmp_path / "secret"
+    with Node(box, keyed()).start() as node:
+        conf = f"{AUTH}warren.cluster_secret_file = {file}\n"
+        for text in f"{OLD} \n", f"\t {OLD}", f"\ufeff{OLD}\r\n":
+            file.write_bytes(text.encode())
+            assert remote(node, conf).returncode == 0, ascii(text)
+    file.write_bytes(OLD.encode("utf-16"))
+    done = Node(box, conf).run("--check-config")
+    assert done.returncode == 78 and "UTF-16" in done.stderr
+
+
+@pytest.mark.parametrize("line", ["MaxProtocol = TLSv1.2", "Protocol = -TLSv1.3"])
+def test_a_host_that_forbids_tls_1_3_is_named_as_the_cause(box, tmp_path, monkeypatch, line):
+    file = tmp_path / "openssl.cnf"
+    file.write_text(f"openssl_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = all\n[all]\n{line}\n")
+    with Node(box, keyed()).start() as node:
+        monkeypatch.setenv("OPENSSL_CONF", str(file))
+        for done in Node(box, keyed()).run("--check-config"), remote(node, keyed()):
+            assert done.returncode != 0 and "openssl.cnf turns off TLS 1.3" in done.stderr, done.stderr

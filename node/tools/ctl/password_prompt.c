@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/tools/ctl/password_prompt.h"
+#include "node/base/byte_order_mark.h"
 #include <stdio_ext.h>
 #include <stdlib.h>
 #include <string.h>
@@ -30,7 +31,11 @@ json_t *password_prompt_as(FILE *from, const char *question, bool *is_empty)
         tcsetattr(fileno(from), TCSANOW, &before);
     }
     *is_empty = n <= 0;
-    json_t *password = n > 0 && strlen(line) == (size_t)n ? json_stringn(line, strcspn(line, "\r\n")) : NULL;
+    json_t *password = NULL;
+    if (n > 0 && strlen(line) == (size_t)n) {
+        const char *text = (const char *)byte_order_mark_skip(span_str(line)).ptr;
+        password = json_stringn(text, strcspn(text, "\r\n"));
+    }
     free(line);
     return password;
 }
