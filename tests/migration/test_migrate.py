@@ -9,6 +9,7 @@ import re
 import select
 import socket
 import shutil
+import ssl
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -330,7 +331,7 @@ def test_an_object_that_differs_is_replaced_only_when_asked(migration):
 
 
 def test_the_password_can_come_from_a_file_or_the_url(migration, tmp_path):
-    (tmp_path / "password").write_bytes(PASSWORD.encode() + b"\r\n")
+    (tmp_path / "password").write_bytes(PASSWORD.encode("utf-8-sig") + b"\r\n")
     assert migration.call("--password-file", tmp_path / "password", password="").returncode == 0
     done = migration.call(url=f"http://mover:s3cret%2F%23%40word@{migration.host}/#/queues", password="")
     assert done.returncode == 0
@@ -385,6 +386,45 @@ def test_only_the_named_authority_is_trusted_and_an_address_is_checked(target, b
         done = subprocess.run([*as_system, *migration.command("--cacert", other.cert, "--dry-run", url=url)],
                               capture_output=True, text=True)
         assert done.returncode == 69 and "cannot read https" in done.stderr, done.stderr
+
+
+@pytest.mark.parametrize("version", ["tlsv1.2", "tlsv1.3"])
+def test_a_source_that_demands_a_client_certificate_is_named_as_the_cause(target, box, tmp_path, version):
+    def demanding(prefix):
+        return (f"{server.options(prefix)}{prefix}.versions.1 = {version}\n{prefix}.verify = verify_peer\n"
+                f"{prefix}.fail_if_no_peer_cert = true\n")
+
+    ca = Identity(str(tmp_path), "ca")
+    server, https, amqps = ca.issue("server"), box.spare_port(), box.spare_port()
+    conf = (f"listeners.ssl.default = 127.0.0.1:{amqps}\n{demanding('ssl_options')}"
+            f"management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = {https}\n{demanding('management.ssl')}")
+    with Cluster(1, conf=conf) as source:
+        migration = Migration(source, target, version)
+        migration.fill("q", "quorum", 1)
+        for done in (migration.call("--cacert", ca.cert, "--amqp", f"amqps://localhost:{amqps}",
+                                    url=f"http://guest:guest@{migration.host}"),
+                     migration.call("--cacert", ca.cert, url=f"https://guest:guest@localhost:{https}")):
+            assert done.returncode != 0 and "a client certificate" in done.stderr, done.stderr
+
+
+@pytest.mark.parametrize("host, sent", [("localhost", "localhost"), ("127.0.0.1", None)])
+def test_only_a_host_name_is_sent_as_the_tls_server_name(migration, tmp_path, host, sent):
+    """RFC 6066, section 3."""
+    ca, names = Identity(str(tmp_path), "ca"), []
+    server = ca.issue("server", hosts=[host])
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(server.cert, server.key)
+    context.sni_callback = lambda _socket, name, _context: names.append(name)
+    migration.fill("q", "quorum", 1)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(60)
+        command = migration.command("--cacert", ca.cert, "--amqp",
+                                    f"amqps://{host}:{listener.getsockname()[1]}",
+                                    url=f"http://guest:guest@{migration.host}")
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+            context.wrap_socket(listener.accept()[0], server_side=True).close()
+            listener.close()
+    assert names == [sent]
 
 
 @pytest.mark.parametrize("url, options, code, text", [

@@ -188,6 +188,15 @@ static json_t *explain_unreadable(const char *url, struct span body, const json_
     return error;
 }
 
+// TLS 1.2 has no alert of its own for that, and libcurl passes on only OpenSSL's text.
+static const char *advice_on(const char *failure)
+{
+    return strstr(failure, "alert certificate required") || strstr(failure, "alert handshake failure")
+               ? ". If the broker demands a client certificate, use a listener that needs none, since this "
+                 "program cannot present one"
+               : "";
+}
+
 static json_t *run(const struct address *a, struct call call, const char *path)
 {
     if (a->before_request) {
@@ -206,8 +215,8 @@ static json_t *run(const struct address *a, struct call call, const char *path)
     json_t *answer = json_loadb((const char *)body.ptr, body.len, JSON_ALLOW_NUL, &fault);
     json_t *error = code == CURLE_OK
                         ? error_of(a, &call, url, status, answer)
-                        : cli_error(EXIT_UNAVAILABLE, "cannot %s %s: %s", call.out ? "read" : "change", url,
-                                    why[0] ? why : curl_easy_strerror(code));
+                        : cli_error(EXIT_UNAVAILABLE, "cannot %s %s: %s%s", call.out ? "read" : "change", url,
+                                    why[0] ? why : curl_easy_strerror(code), advice_on(why));
     if (!error && call.out && !answer && status != HTTP_NOT_FOUND) {
         error = explain_unreadable(url, buf_span(&body), &fault);
     }

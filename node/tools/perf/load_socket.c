@@ -41,6 +41,12 @@ void load_socket_fail(struct load_socket *s, const char *format, ...)
     va_start(args, format);
     vsnprintf(why, sizeof(why), format, args);
     va_end(args);
+    if (s->lacks_certificate) {
+        snprintf(why, sizeof(why),
+                 "the broker demands a client certificate, which this program cannot present; "
+                 "use a listener that needs none");
+    }
+    s->lacks_certificate = false;
     load_socket_close(s);
     s->on_failure(s, why);
 }

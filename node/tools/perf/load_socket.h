@@ -16,6 +16,7 @@ struct load_socket {
     unsigned connect_limit_ms;  // For load_socket_connect. 0 leaves it to the system.
     int fd;                     // -1 while there is no connection.
     struct tls_socket *tls;     // NULL for a plain connection.
+    bool lacks_certificate;     // The broker has ended TLS because it got no client certificate.
     struct buf in, out;
     size_t in_at;      // The bytes of `in` that are only padding.
     size_t out_at;     // The bytes of `out` that have been written.

@@ -5,6 +5,7 @@
 #include "node/net/tls_socket.h"
 #include "node/net/tls_system_trust.h"
 #include "node/tools/perf/load_socket.h"
+#include <arpa/inet.h>
 #include <errno.h>
 #include <openssl/err.h>
 #include <stdlib.h>
@@ -25,11 +26,30 @@ static SSL_CTX *context_for(const char *ca_file)
     return context;
 }
 
+// In TLS 1.3 that refusal arrives after the handshake, and TLS 1.2 has no alert of its own for it.
+static void note_refusal(struct load_socket *s)
+{
+    const int reason = ERR_GET_REASON(ERR_peek_error());
+    // A client knows the broker's signature algorithms only from its request for a certificate.
+    const bool was_asked = SSL_get_sigalgs(s->tls->ssl, -1, NULL, NULL, NULL, NULL, NULL) > 0;
+    s->lacks_certificate |= reason == SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED ||
+                            (reason == SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE && was_asked);
+}
+
+// RFC 6066, section 3, forbids an address as the server name.
+static bool name_server(SSL *ssl, const char *host)
+{
+    struct in6_addr address;
+    return inet_pton(AF_INET, host, &address) == 1 || inet_pton(AF_INET6, host, &address) == 1 ||
+           SSL_set_tlsext_host_name(ssl, (char *)host);
+}
+
 static bool shake_hands(struct load_socket *s, SSL *ssl)
 {
     const uint64_t since_ms = blocking_now_ms();
     for (int result; (result = SSL_connect(ssl)) != 1;) {
         const int error = SSL_get_error(ssl, result);
+        note_refusal(s);
         const struct pollfd p = {.fd = s->fd, .events = error == SSL_ERROR_WANT_WRITE ? POLLOUT : POLLIN};
         if ((error != SSL_ERROR_WANT_READ && error != SSL_ERROR_WANT_WRITE) ||
             !blocking_wait_patiently(p, since_ms,
@@ -51,7 +71,7 @@ void load_tls_start(struct load_socket *s, const char *host, const char *ca_file
     SSL *ssl = SSL_new(context);
     s->tls = mem_zalloc(sizeof(*s->tls));
     if (!ssl || !tls_socket_init(s->tls, ssl, s->fd) || !SSL_set1_host(ssl, host) ||
-        !SSL_set_tlsext_host_name(ssl, (char *)host) || !shake_hands(s, ssl)) {
+        !name_server(ssl, host) || !shake_hands(s, ssl)) {
         const long verdict = ssl ? SSL_get_verify_result(ssl) : X509_V_OK;
         const char *why = verdict != X509_V_OK ? X509_verify_cert_error_string(verdict)
                                                : ERR_reason_error_string(ERR_get_error());
@@ -73,6 +93,9 @@ ssize_t load_tls_read(struct load_socket *s, uint8_t *to, size_t len)
 {
     size_t got = 0;
     const int error = tls_socket_read(s->tls, to, len, &got);
+    if (error == SSL_ERROR_SSL) {
+        note_refusal(s);
+    }
     return outcome(got, error);
 }
 
