@@ -51,6 +51,30 @@ void pattern_deinit(struct pattern *p)
     pcre2_code_free(p->code);
 }
 
+static bool is_within_character(char byte)
+{
+    return ((uint8_t)byte & 0xC0) == 0x80;  // A continuation byte of UTF-8.
+}
+
+// Errors are cut off at a few hundred bytes, so a long pattern is quoted only just before its mistake.
+static void explain(const char *text, size_t at, const char *reason, struct buf *why)
+{
+    enum { QUOTED_BYTES_MAX = 48 };
+    if (strlen(text) <= QUOTED_BYTES_MAX) {
+        buf_printf(why, "the pattern '%s' is not a valid regular expression: %s", text, reason);
+        return;
+    }
+    size_t start = at > QUOTED_BYTES_MAX / 2 ? at - QUOTED_BYTES_MAX / 2 : 0, end = at + (text[at] != '\0');
+    while (start > 0 && is_within_character(text[start])) {
+        start--;
+    }
+    while (is_within_character(text[end])) {
+        end++;
+    }
+    buf_printf(why, "the pattern is not a valid regular expression: %s, at byte %zu near '%.*s'", reason, at,
+               (int)(end - start < QUOTED_BYTES_MAX ? end - start : QUOTED_BYTES_MAX), text + start);
+}
+
 bool pattern_check(const char *text, struct buf *why)
 {
     int error;
@@ -59,7 +83,7 @@ bool pattern_check(const char *text, struct buf *why)
     if (!code) {
         PCRE2_UCHAR reason[120] = "";
         pcre2_get_error_message(error, reason, sizeof(reason));
-        buf_printf(why, "the pattern '%s' is not a valid regular expression: %s", text, (char *)reason);
+        explain(text, at, (const char *)reason, why);
         return false;
     }
     pcre2_code_free(code);

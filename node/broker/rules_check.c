@@ -2,6 +2,7 @@
 // The rules for passwords and sizes, and checking all rules at start-up so that applying them cannot fail.
 #include "node/broker/rules_internal.h"
 #include "node/config/config.h"
+#include "node/config/founding.h"
 
 static bool check_password(const struct config_rules *rules, struct matcher *matcher, struct span password,
                            struct buf *why)
@@ -151,11 +152,17 @@ static bool check_groups(struct checking *c, const char *prefix, const struct co
     return true;
 }
 
+static bool check_queue_filter(struct checking *c)
+{
+    c->prefix = "prometheus";
+    return check_pattern(c, "filter_aggregated_queue_metrics_pattern", c->config->prometheus_queue_filter);
+}
+
 // default_pass counts only in a new cluster, so it must not keep a member of an existing one from starting.
 static void warn_of_default_pass(struct checking *c, struct buf *warnings)
 {
     const struct node_config *config = c->config;
-    if (!config->load_definitions &&
+    if ((!config->load_definitions || founding_user(config)) &&
         !check_password(&config->rules, &c->matcher, span_str(config->default_pass), &c->why)) {
         buf_printf(warnings,
                    "%s: a new cluster starts with the user '%s', whose default_pass breaks the rule: %.*s\n",
@@ -171,7 +178,7 @@ enum rc broker_rules_check(const struct node_config *config, struct buf *warning
     matcher_init(&c.matcher);
     const bool ok =
         (rules->validator != VALIDATOR_REGEXP || check_pattern(&c, "regexp", rules->password_pattern)) &&
-        check_groups(&c, "default_users", &rules->users, check_user) &&
+        check_queue_filter(&c) && check_groups(&c, "default_users", &rules->users, check_user) &&
         check_groups(&c, "default_policies.operator", &rules->policies, check_policy) &&
         check_groups(&c, "default_limits.vhosts", &rules->limits, check_limits) &&
         check_groups(&c, "default_quotas", &rules->quotas, check_quota);

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The keys for logging, the HTTP API and Prometheus.
-#define PCRE2_CODE_UNIT_WIDTH 8
 #include "node/config/loader.h"
-#include <pcre2.h>
 #include <stdlib.h>
 
 #define CONFIG_OWNER struct node_config
@@ -52,13 +50,8 @@ static bool set_prometheus_listener(struct node_config *c, const char *rest, con
 static bool set_queue_filter(struct node_config *c, const char *rest, const char *value)
 {
     (void)rest;
-    int error;
-    PCRE2_SIZE at;
-    pcre2_code *code = pcre2_compile((PCRE2_SPTR)value, PCRE2_ZERO_TERMINATED, 0, &error, &at, NULL);
-    const bool is_valid = code != NULL;
-    pcre2_code_free(code);
     c->prometheus_queue_filter = config_text(c, "%s", value);
-    return is_valid;
+    return true;  // broker_rules_check looks at the pattern, as at those of other keys.
 }
 
 const struct config_key config_operator_keys[] = {

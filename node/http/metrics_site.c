@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The site on the Prometheus port: chooses the endpoint, has the workers fill a scrape, and prints it.
 #include "node/base/mem.h"
+#include "node/broker/pattern.h"
 #include "node/http/request.h"
 #include "node/prometheus/scrape.h"
 #include <libdeflate.h>
@@ -95,7 +96,10 @@ static void start(struct http_request *r, const struct scrape_options *options)
 {
     struct scrape *scrape = scrape_create(options);
     if (!scrape) {
-        http_fail(r, 400, "the pattern '%s' is not a regular expression", options->queue_pattern);
+        struct buf why = {0};
+        (void)!pattern_check(options->queue_pattern, &why);  // It fails too, and gives the reason.
+        http_fail(r, 400, "%.*s", SPAN_TEXT(buf_span(&why)));
+        buf_deinit(&why);
         return;
     }
     struct call *c = mem_alloc(sizeof(*c));

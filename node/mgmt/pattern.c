@@ -34,7 +34,12 @@ struct mgmt_pattern *request_pattern(struct mgmt_request *r, const char *text, e
 {
     struct mgmt_pattern *p = mgmt_pattern_create(text, how);
     if (!p) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the pattern '%s' is not a regular expression", text);
+        struct buf why = {0};
+        if (how == MGMT_MATCH_SUBSTRING || pattern_check(text, &why)) {
+            buf_printf(&why, "the pattern is too long");
+        }
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&why)));
+        buf_deinit(&why);
     }
     return p;
 }

@@ -131,7 +131,7 @@ def test_path_authentication_tls_and_per_object_settings(box):
 def test_the_filter_leaves_queues_out_of_the_totals(box):
     port, key = box.spare_port(), "prometheus.filter_aggregated_queue_metrics_pattern"
     refused = Node(box, f"{key} = (\n").run()
-    assert refused.returncode != 0 and "a regular expression" in refused.stderr
+    assert refused.returncode != 0 and "missing closing parenthesis" in refused.stderr
     with Node(box, f"prometheus.tcp.port = {port}\n{key} = ^hidden\n").start() as node:
         with node.connect() as connection:
             channel = connection.channel()

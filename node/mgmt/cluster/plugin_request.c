@@ -2,6 +2,7 @@
 // Answers have lines for people and an object for programs, both laid out as rabbitmq-plugins has them.
 #include "node/mgmt/cluster/plugin_request.h"
 #include "node/base/version.h"
+#include "node/broker/pattern.h"
 #include "node/config/config.h"
 #include "node/mgmt/operation.h"
 #include "node/mgmt/parse.h"
@@ -137,7 +138,12 @@ static json_t *list(struct work *w)
     }
     struct mgmt_pattern *pattern = mgmt_pattern_create(text, MGMT_MATCH_REGEX);
     if (!pattern) {
-        return usage_error("the pattern is not a regular expression");
+        struct buf why = {0};
+        (void)!pattern_check(text, &why);  // It fails too, and gives the reason.
+        buf_u8(&why, '\0');
+        json_t *error = usage_error((const char *)why.ptr);
+        buf_deinit(&why);
+        return error;
     }
     plugin_set shown = has_flag(w, "enabled")              ? w->explicit
                        : has_flag(w, "implicitly-enabled") ? w->to_run

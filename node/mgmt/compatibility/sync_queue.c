@@ -3,6 +3,7 @@
 // only look at the records until the answer is yes. A queue is critical if it would lose its majority with
 // this node.
 #include "node/base/escape.h"
+#include "node/base/minmax.h"
 #include "node/base/retry.h"
 #include "node/broker/placement/replicas.h"
 #include "node/broker/policies/mirrors.h"
@@ -42,7 +43,9 @@ static bool look_again(struct watch *w, void (*look)(void *ctx))
     if (clock_mono_ns(env_system_clock()) >= w->deadline_ns) {
         return false;
     }
-    mgmt_after(w->request->mgmt, retry_pause_ms(&w->retry, RETRY_FAILED), look, w, &w->timer);
+    const uint32_t pause_ms =
+        min_u32(retry_pause_ms(&w->retry, RETRY_FAILED), request_left_ms(w->request) + 1);
+    mgmt_after(w->request->mgmt, pause_ms, look, w, &w->timer);
     return true;
 }
 

@@ -16,10 +16,11 @@
 #include "node/mgmt/fields.h"
 #include "node/base/escape.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { NAMED_MAX = 20, NODE_TIMEOUT_MS = 2000 };
+enum { NAMED_MAX = 20, NODE_TIMEOUT_MS = 2000, LAST_ROUND_MS = 200 };
 
 struct critical {
     struct mgmt_request *request;
@@ -284,7 +285,7 @@ static void finish(void *arg)
         mgmt_ok(r, text);
     } else if (c->is_waiting && clock_mono_ns(env_system_clock()) < c->deadline_ns) {
         report_progress(c);
-        uv_timer_start(&c->timer, on_timer, retry_pause_ms(&c->retry, RETRY_FAILED), 0);
+        uv_timer_start(&c->timer, on_timer, min_u32(retry_pause_ms(&c->retry, RETRY_FAILED), request_left_ms(r)), 0);
         return;
     } else {
         fail(c);
@@ -317,7 +318,9 @@ static void ask_leaders(void *arg)
     }
     json_t *request = json_pack("{s:s, s:[o], s:{}}", "verb", "local_catch_ups", "args",
                                 json_sprintf("%u", mgmt->config.node_id), "options");
-    mgmt_ask_all(mgmt, request, NODE_TIMEOUT_MS, on_catch_ups, finish, c);
+    // The last round must end before the request does, or the caller would not learn the cause.
+    const uint32_t timeout_ms = min_u32(NODE_TIMEOUT_MS, request_left_ms(c->request) + LAST_ROUND_MS);
+    mgmt_ask_all(mgmt, request, timeout_ms, on_catch_ups, finish, c);
 }
 
 static void look(void *arg)
