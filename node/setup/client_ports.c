@@ -13,7 +13,12 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-enum { SERVICES_MAX = 2 * CONFIG_PROTOCOLS_MAX + 2 };
+enum {
+    SERVICES_MAX = 2 * CONFIG_PROTOCOLS_MAX + 2,
+    MANAGEMENT_PORT = 15672,
+    PROMETHEUS_PORT = 15692,
+    WEBSOCKET_STEP = 100,  // Their usual ports lie among those that further nodes get for the HTTP API.
+};
 
 // A protocol, a protocol over WebSocket, the HTTP API or the metrics.
 struct service {
@@ -22,6 +27,7 @@ struct service {
     const struct config_listeners *listeners;
     const struct config_websocket *websocket;
     const struct config_http *http;
+    uint32_t usual_port;  // Without TLS, or 0 if it has none.
     bool is_default;      // Its plain port is not configured.
     bool is_tls_default;  // It has the default port with TLS, and needs no setting for that.
     bool is_private;      // The node keeps it on loopback, which any key of its own would end.
@@ -69,10 +75,11 @@ static const char *http_address(const char *ip, uint32_t port)
     return setup_text(!ip || strchr(ip, ':') ? "[%s]:%u" : "%s:%u", ip ? ip : "::", port);
 }
 
-static struct service http_service(const char *prefix, const struct config_http *http)
+static struct service http_service(const char *prefix, uint32_t usual_port, const struct config_http *http)
 {
     return (struct service){.prefix = prefix,
                             .http = http,
+                            .usual_port = usual_port,
                             .is_default = http->is_port_default && !http->ip,
                             .is_tls_default = http->is_tls_default,
                             .plain = list_of(http_address(http->ip, http->port)),
@@ -88,17 +95,21 @@ static void find_services(const struct node_config *c, struct services *out)
         const struct protocol_type *p = protocol_at(i);
         const struct config_listeners *l = protocol_listeners(c, i);
         if (l && (plugin_of_protocol(i) == 0 || (plugin_of_protocol(i) & running))) {
-            out->all[out->count++] = (struct service){.prefix = p->config.prefix,
-                                                      .listeners = l,
-                                                      .is_default = l->is_tcp_default,
-                                                      .is_tls_default = l->is_tls_default,
-                                                      .plain = l->tcp,
-                                                      .tls = l->tls};
+            out->all[out->count++] = (struct service){
+                .prefix = p->config.prefix,
+                .listeners = l,
+                .usual_port =
+                    p->config.default_port ? (uint32_t)strtoul(p->config.default_port, NULL, 10) : 0,
+                .is_default = l->is_tcp_default,
+                .is_tls_default = l->is_tls_default,
+                .plain = l->tcp,
+                .tls = l->tls};
         }
         const struct config_websocket *w = &c->protocols[i].websocket;
         if (p->websocket && (plugin_named(span_str(p->websocket->plugin)) & running)) {
             out->all[out->count++] = (struct service){.prefix = p->config.websocket.prefix,
                                                       .websocket = w,
+                                                      .usual_port = p->config.websocket.default_port,
                                                       .is_default = w->ports.is_port_default && !w->ports.ip,
                                                       .is_tls_default = w->ports.is_tls_default,
                                                       .plain = list_of(w->addresses[0]),
@@ -106,11 +117,11 @@ static void find_services(const struct node_config *c, struct services *out)
         }
     }
     if (running & plugin_named(span_str("rabbitmq_management"))) {
-        out->all[out->count++] = http_service("management.", &c->management);
+        out->all[out->count++] = http_service("management.", MANAGEMENT_PORT, &c->management);
     }
     const plugin_set metrics = plugin_named(span_str("rabbitmq_prometheus"));
     if (running & metrics) {
-        out->all[out->count] = http_service("prometheus.", &c->prometheus);
+        out->all[out->count] = http_service("prometheus.", PROMETHEUS_PORT, &c->prometheus);
         out->all[out->count++].is_private = !c->is_prometheus_configured && !(named & metrics);
     }
 }
@@ -130,16 +141,27 @@ static struct endpoint_text split(const char *address)
                                   (uint32_t)strtoul(colon + 1, NULL, 10)};
 }
 
-// The number of nodes on this node's host that have a lower cluster port.
-static uint32_t port_offset(const struct setup *s)
+// The number of nodes on this node's host that have a cluster port below `port`.
+static uint32_t nodes_below(const struct setup *s, uint32_t port)
 {
-    uint32_t offset = 0;
+    uint32_t count = 0;
     for (uint32_t i = 0; i < s->token.nodes_count; i++) {
         const struct join_token_node *other = &s->token.nodes[i];
-        offset += strcasecmp(join_token_node_host(other), join_token_node_host(s->node)) == 0 &&
-                  join_token_node_port(other) < join_token_node_port(s->node);
+        count += strcasecmp(join_token_node_host(other), join_token_node_host(s->node)) == 0 &&
+                 join_token_node_port(other) < port;
     }
-    return offset;
+    return count;
+}
+
+// What this node adds to the usual port, so that no two listeners on its host get the same one.
+static uint32_t port_offset(const struct setup *s, const struct service *v)
+{
+    const uint32_t place = nodes_below(s, join_token_node_port(s->node));
+    if (v->websocket) {
+        return nodes_below(s, UINT32_MAX) > 1 ? (place + 1) * WEBSOCKET_STEP : 0;
+    }
+    // The first node may have the next port for TLS, as with STOMP.
+    return place + (place > 0 && tls_defaults_port(v->usual_port) == v->usual_port + 1);
 }
 
 // The server keeps default ports on loopback if the configured ones are there. A line that names such a port
@@ -155,7 +177,7 @@ static struct endpoint_text plain_endpoint(const struct setup *s, const struct s
 {
     struct endpoint_text e = split(v->plain.items[i]);
     if (v->is_default) {
-        e.port += port_offset(s);
+        e.port += port_offset(s, v);
         e.host = v->is_private || is_on_loopback(&s->config) ? "127.0.0.1" : e.host;
     }
     return e;
@@ -195,7 +217,7 @@ static void put_tls(struct setup *s, const struct service *v)
         }
         if (v->tls.count == 0) {
             struct endpoint_text e = plain_endpoint(s, v, i);
-            e.port = tls_defaults_port(e.port);
+            e.port = e.port == v->usual_port ? tls_defaults_port(e.port) : e.port;
             put_listener(s, v, "ssl", i, e);
         }
     }
@@ -235,12 +257,12 @@ void client_ports_put(struct setup *s)
     }
     for (uint32_t i = 0; i < services.count; i++) {
         const struct service *v = &services.all[i];
-        if (v->is_private && port_offset(s) == 0) {
+        if (v->is_private && port_offset(s, v) == 0) {
             continue;  // It follows AMQP to TLS by itself.
         }
         if (s->cert) {
             put_tls(s, v);
-        } else if (v->is_default && v->plain.count > 0 && port_offset(s) > 0 && !setup_is_repeated(s)) {
+        } else if (v->is_default && v->plain.count > 0 && port_offset(s, v) > 0 && !setup_is_repeated(s)) {
             put_listener(s, v, "tcp", 0, plain_endpoint(s, v, 0));
         }
     }

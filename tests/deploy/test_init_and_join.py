@@ -73,7 +73,9 @@ def test_three_commands_give_an_encrypted_cluster_that_grows_and_heals_by_tokens
         assert one.shell("warren init host3 host2 host1").stdout == first.stdout
         files = [host.read(FILE) for host in (one, two)]
 
-        assert "is a member and is running" in one.shell("warrenctl join_token host2", 65).stderr
+        for member in "host2", "host2.example.org", "warren@HOST2.example.org":
+            assert "is a member and is running" in one.shell(f"warrenctl join_token {member}", 65).stderr
+        assert "new member" in one.shell("warrenctl join_token host22.example.org").stderr
         assert "warrenctl join_token host4" in four.refusal(f"warren join {token}", 64)
         further = two.shell("warrenctl join_token host4").stdout
         four.shell("warren join && warrenctl await_online_nodes 4", typed=further)
@@ -149,6 +151,29 @@ def test_three_nodes_fit_on_one_machine_and_start_by_the_printed_commands(direct
         assert {5674, 15674} <= {row["port"] for row in listeners}
         assert [row["interface"] for row in listeners if row["port"] == 15694] == ["127.0.0.1"]
         assert host.read("run/systemctl.log") == "" and host.read(FILE) == ""
+
+
+@pytest.mark.parametrize("options", [[TLS], [""], ["", TLS]], ids=["TLS", "plain", "TLS later"])
+def test_no_two_listeners_of_nodes_on_one_machine_get_the_same_port(directory, options):
+    with netns.hosts(1):
+        host = Host(directory / "host", number=1)
+        host.add_certificate()
+        host.write("var-lib/plugins", "[rabbitmq_management,rabbitmq_prometheus,rabbitmq_stream,"
+                                      "rabbitmq_web_mqtt,rabbitmq_web_stomp].\n")
+        warren = "RABBITMQ_ENABLED_PLUGINS_FILE=/var/lib/plugins warren"
+        for option in options:
+            command = "init a@localhost:25672 b@localhost:25673 c@localhost:25674"
+            for name in "abc":
+                done = host.shell(f"{warren} {command} {option} --node {name}@localhost --config {name}.conf "
+                                  f"--data-dir {name}")
+                command = f"join {done.stdout.strip()}" if name == "a" else command
+        for name in "abc":
+            host.shell(f"({warren} --config {name}.conf >>/run/journal 2>&1 &)")
+        ports = []
+        for name in "abc":
+            host.await_node(f"--config {name}.conf")
+            ports += [row["port"] for row in host.json(f"--config {name}.conf listeners")["listeners"]]
+        assert len(set(ports)) == 3 * 9, sorted(ports)
 
 
 def test_a_repeated_command_keeps_the_token_and_the_edits_and_can_add_tls(host):

@@ -21,6 +21,7 @@ struct invitation {
     struct join_token token;
     struct join_token_node host;
     bool has_name, has_port;         // The argument has said so.
+    bool is_exact;                   // It is a member's whole name.
     uint32_t member_id;              // Of the member that the argument means, or 0.
     uint64_t member_disk;            // As join_disk_id names it.
     struct queue_names only_copies;  // The queues that go with that disk.
@@ -28,16 +29,37 @@ struct invitation {
     struct buf why;  // Empty unless it is refused.
 };
 
-// A host alone also means a member that is not called warren, or that has the host's full name.
+// Whether two host names are equal, or one of them only adds a domain.
+static bool is_same_host(struct span a, struct span b)
+{
+    const struct span longer = a.len > b.len ? a : b;
+    const size_t len = a.len > b.len ? b.len : a.len;
+    return strncasecmp((const char *)a.ptr, (const char *)b.ptr, len) == 0 &&
+           (longer.len == len || longer.ptr[len] == '.');
+}
+
+static bool is_named_exactly(const struct invitation *v, struct span name)
+{
+    return v->has_name && name.len == strlen(v->host.name) &&
+           strncasecmp((const char *)name.ptr, v->host.name, name.len) == 0;
+}
+
+static void note_exact_name(void *ctx, const struct broker_node *member)
+{
+    struct invitation *v = ctx;
+    v->is_exact |= is_named_exactly(v, member->name);
+}
+
+// A host alone also means a member that is not called warren.
 static bool is_meant(const struct invitation *v, struct span name)
 {
-    if (v->has_name) {
-        return name.len == strlen(v->host.name) &&
-               strncasecmp((const char *)name.ptr, v->host.name, name.len) == 0;
+    const uint8_t *at = memchr(name.ptr, '@', name.len);
+    if (v->is_exact || !at) {
+        return is_named_exactly(v, name);
     }
-    const char *host = join_token_node_host(&v->host), *at = memchr(name.ptr, '@', name.len);
-    const size_t len = strlen(host), left = at ? name.len - (size_t)(at + 1 - (const char *)name.ptr) : 0;
-    return at && left >= len && strncasecmp(at + 1, host, len) == 0 && (left == len || at[1 + len] == '.');
+    const size_t len = (size_t)(at + 1 - name.ptr);
+    return (!v->has_name || strncasecmp((const char *)name.ptr, v->host.name, len) == 0) &&
+           is_same_host(span_of(at + 1, name.len - len), span_str(join_token_node_host(&v->host)));
 }
 
 static void add_member(void *ctx, const struct broker_node *member)
@@ -58,6 +80,7 @@ static void add_member(void *ctx, const struct broker_node *member)
 
 static bool list_nodes(struct mgmt *c, struct invitation *v)
 {
+    broker_node_each(c->broker, note_exact_name, v);
     broker_node_each(c->broker, add_member, v);
     if (v->matches > 1) {
         v->why.len = 0;
@@ -140,9 +163,11 @@ static void verb_join_token(struct mgmt_request *r)
         return;
     }
     if (!is_encrypted_by_secret(settings)) {
-        mgmt_error(r, EXIT_UNAVAILABLE,
-                   "a token is for a cluster with warren.cluster.tls.auth = secret, as `warren init` sets it "
-                   "up. Give the new node a copy of this node's configuration instead");
+        mgmt_error(
+            r, EXIT_UNAVAILABLE,
+            "a token is for a cluster with warren.cluster.tls.auth = secret, as `warren init` sets it "
+            "up. Start an empty node with a copy of this node's configuration instead. Under the name of a "
+            "member that is down, it replaces that member");
         return;
     }
     const char *host = request_arg(r, 0);
