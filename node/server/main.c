@@ -12,6 +12,7 @@
 #include "node/server/dev_node.h"
 #include "node/server/discovery.h"
 #include "node/server/host_check.h"
+#include "node/server/inherited_files.h"
 #include "node/server/node.h"
 #include "node/server/options.h"
 #include "node/server/rescue.h"
@@ -236,6 +237,7 @@ static int start_again(struct node *n)
     app_hand_on(&n->app);
     dev_node_hand_on();
     installed_program_hand_on();
+    inherited_files_mark_others();
     if (installed_program_is_next()) {
         execv(installed_program_path(), n->argv);
         log_error("cannot run %s: %s; starting the present program again", installed_program_path(), strerror(errno));
@@ -265,6 +267,7 @@ _Noreturn static void import_and_start_again(struct node *n)
 int main(int argc, char **argv)
 {
     setup_run_if_asked(argc, argv);
+    inherited_files_note();
     block_hangups();
     OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);  // The threads of back ends still use it at the exit.
     pthread_setname_np(pthread_self(), "warren");  // After a start of its own it is named for the link it was started through.

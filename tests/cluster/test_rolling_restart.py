@@ -304,6 +304,21 @@ def test_a_supervisor_sees_no_stop_and_the_path_outlasts_other_restarts(installa
         assert cluster.json("n1", "status")["warren_version"] == newer
 
 
+def test_a_restart_hands_on_no_descriptor(three):
+    def inheritable():
+        """Those that an exec would keep. LMDB opens its file in that way."""
+        found = []
+        for link in Path(f"/proc/{three.pid('n1')}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                flags = (link.parent.parent / "fdinfo" / link.name).read_text().split("flags:")[1].split()[0]
+                found += [] if int(flags, 8) & os.O_CLOEXEC else [os.readlink(link)]
+        return sorted(found)
+
+    before = inheritable()
+    three.ctl("n1", *ROLLING_RESTART)
+    assert inheritable() == before
+
+
 def test_it_refuses_a_single_node(single):
     assert "only one node" in refusal(single)
 
