@@ -3,6 +3,8 @@
 #include "node/http/routes_queue_update.h"
 #include "node/mgmt/json.h"
 
+enum { BODY_MAX_BYTES = 512 << 10 };  // As for the arguments of a declaration.
+
 static bool read_set(json_t *set, json_t *values)
 {
     for (void *at = json_object_iter(set); at; at = json_object_iter_next(set, at)) {
@@ -84,6 +86,12 @@ static void update(struct http_request *r, bool is_plan)
 {
     if (json_object_size(r->query) > 0) {
         http_fail(r, 400, "this route takes its options in the body");
+        return;
+    }
+    // The options are a second copy of the body.
+    if (json_dumpb(r->json, NULL, 0, JSON_COMPACT) > BODY_MAX_BYTES) {
+        http_fail(r, 413, "the request is too large: an update may have at most %d KiB",
+                  BODY_MAX_BYTES >> 10);
         return;
     }
     json_t *operation = route_operation(r);

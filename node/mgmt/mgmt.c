@@ -222,17 +222,24 @@ static void run_here(struct mgmt_request *r)
     request_when_current(r, timeout_ms, start);
 }
 
+// Of a text, or of a list of texts.
+static uint64_t text_bytes(const json_t *value)
+{
+    uint64_t bytes = json_string_length(value);
+    for (size_t i = 0; i < json_array_size(value); i++) {
+        bytes += json_string_length(json_array_get(value, i));
+    }
+    return bytes;
+}
+
 // Operations parse some arguments and options as JSON or as lists, which multiplies their size.
 static bool has_memory_for_arguments(struct mgmt *c, json_t *request, struct buf *why)
 {
     enum { GROWTH_MAX = 80 };
-    json_t *args = json_object_get(request, "args"), *options = json_object_get(request, "options");
-    uint64_t bytes = 0;
-    for (size_t i = 0; i < json_array_size(args); i++) {
-        bytes += json_string_length(json_array_get(args, i));
-    }
+    json_t *options = json_object_get(request, "options");
+    uint64_t bytes = text_bytes(json_object_get(request, "args"));
     for (void *at = json_object_iter(options); at; at = json_object_iter_next(options, at)) {
-        bytes += json_string_length(json_object_iter_value(at));
+        bytes += text_bytes(json_object_iter_value(at));
     }
     return free_memory_has(c, bytes * GROWTH_MAX, why);
 }

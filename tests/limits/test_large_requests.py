@@ -112,6 +112,32 @@ def test_definitions_with_one_long_string_are_refused(cluster, is_chunked):
         assert answer.status == 413 and "MiB free" in json.load(answer)["reason"]
 
 
+@pytest.fixture(scope="module")
+def small_node():
+    with Cluster(1, conf=f"total_memory_available_override_value = {128 * MIB}\n") as running:
+        running.declare("n1", "q")
+        yield running
+
+
+@pytest.mark.parametrize("method, route, template", [
+    ("POST", "queues/%2F/q/update", '{"set": {"x-dead-letter-exchange": "TEXT"}}'),
+    ("POST", "queues/%2F/q/update", '{"set": {"TEXT": 1}}'),
+    ("POST", "queues/%2F/q/update", '{"TEXT": 1}'),
+    ("POST", "plans/queues/%2F/q/update", '{"unset": ["TEXT"]}'),
+    ("PUT", "queues/%2F/new", '{"durable": true, "arguments": {"note": "TEXT"}}'),
+    ("PUT", "policies/%2F/p", '{"pattern": "q", "definition": {"dead-letter-exchange": "TEXT"}}'),
+    ("PUT", "global-parameters/p", '{"value": ["TEXT"]}'),
+    ("PUT", "users/u", '{"password": "word", "tags": ["TEXT"]}'),
+    ("POST", "bindings/%2F/e/amq.topic/q/q", '{"arguments": {"note": "TEXT"}}'),
+])
+def test_a_change_of_19_mb_is_refused_within_the_memory_of_a_small_node(small_node, method, route, template):
+    connection = http.client.HTTPConnection("127.0.0.1", small_node.port("n1", "http"), timeout=60)
+    with peak_below(small_node, 128 * MIB), contextlib.closing(connection):
+        connection.request(method, f"/api/{route}", template.replace("TEXT", "a" * 19_000_000),
+                           {"Authorization": LOGIN})
+        assert connection.getresponse().status in (400, 413)
+
+
 def test_a_message_whose_json_does_not_fit_stays_in_its_queue(cluster, tmp_path):
     api = Api(cluster)
     cluster.ctl("n1", "publish", "zeros", "--declare", "--file", zeros(tmp_path / "large", 36 * MIB))
