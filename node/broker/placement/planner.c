@@ -182,7 +182,7 @@ static bool may_drop(const struct view *v)
     for (uint32_t i = 0; i < v->voters.count; i++) {
         staying += !v->voters.nodes[i]->is_leaving;
     }
-    return staying > 0 && staying >= v->queue->least;
+    return staying >= PLANNER_SAFE_SIZE;
 }
 
 static enum planner_verdict leave(const struct view *v, struct replica_move *move)

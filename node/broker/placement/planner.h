@@ -10,6 +10,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+enum { PLANNER_SAFE_SIZE = 3 };  // The fewest replicas that survive the loss of one.
+
 struct planner_node {
     uint32_t id;
     uint32_t zone;      // Equal for nodes of one zone. 0: it has none, and is taken to fail by itself.
@@ -51,7 +53,6 @@ bool planner_wishes(const struct planner_wish *wish, uint32_t node_id);
 struct planner_queue {
     const struct quorum *quorum;
     uint32_t target;  // Places are added until there are this many. May be 0.
-    uint32_t least;   // A leaving replica that no node could take is dropped if this many remain.
     uint32_t count;
     struct planner_place places[LIMIT_VOTERS];
     struct planner_wish wish;

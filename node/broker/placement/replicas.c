@@ -12,8 +12,6 @@
 #include "node/broker/placement/repair.h"
 #include "node/broker/policies/mirrors.h"
 
-enum { SAFE_SIZE = 3 };  // The fewest replicas that survive the loss of one.
-
 static const struct queue *queue_of(const struct broker_queue *q)
 {
     return container_of(q, const struct queue, pub);
@@ -53,7 +51,7 @@ static uint32_t staying_nodes(const struct broker *b)
 static uint32_t default_size(const struct broker *b, enum queue_type type)
 {
     return queue_type_traits(type)->starts_on_all_nodes
-               ? SAFE_SIZE
+               ? PLANNER_SAFE_SIZE
                : min_u32(b->config.quorum_initial_size, LIMIT_VOTERS);
 }
 
@@ -73,16 +71,11 @@ static uint32_t declared_size(const struct broker *b, const struct queue *q)
     struct queue_settings settings;
     queue_settings_of(q, &settings);
     uint32_t size = settings.initial_size > 0 ? settings.initial_size : default_size(b, q->pub.type);
-    if (settings.initial_size > SAFE_SIZE && !queue_type_is_replicated(q->pub.type)) {
-        size =
-            min_u32(size, max_u32(staying_nodes(b), SAFE_SIZE));  // Mirrors follow the size of the cluster.
+    if (settings.initial_size > PLANNER_SAFE_SIZE && !queue_type_is_replicated(q->pub.type)) {
+        size = min_u32(
+            size, max_u32(staying_nodes(b), PLANNER_SAFE_SIZE));  // Mirrors follow the size of the cluster.
     }
     return size < LIMIT_VOTERS ? size : LIMIT_VOTERS;
-}
-
-static uint32_t least_size(uint32_t declared)
-{
-    return declared > SAFE_SIZE ? declared : SAFE_SIZE;
 }
 
 static uint32_t configured_target(const struct broker *b, const struct queue *q)
@@ -103,10 +96,10 @@ static uint32_t configured_target(const struct broker *b, const struct queue *q)
 static uint32_t size_to_grow_to(const struct broker *b, const struct queue *q)
 {
     if (queue_type_is_replicated(q->pub.type)) {
-        return q->default_size > 0 && staying_nodes(b) >= SAFE_SIZE ? q->default_size : 0;
+        return q->default_size > 0 && staying_nodes(b) >= PLANNER_SAFE_SIZE ? q->default_size : 0;
     }
     // A queue that is replicated only by the choice of its engine may have begun with one replica.
-    const bool waits = q->default_engine != QUEUE_ENGINE_DEFAULT && staying_nodes(b) < SAFE_SIZE &&
+    const bool waits = q->default_engine != QUEUE_ENGINE_DEFAULT && staying_nodes(b) < PLANNER_SAFE_SIZE &&
                        broker_queue_mirrors(&q->pub).replicas == 0;
     return waits ? 1 : declared_size(b, q);
 }
@@ -169,10 +162,6 @@ void broker_planner_queue(struct broker *b, const struct broker_queue *q, struct
         const struct broker_node *heir = node ? NULL : broker_node_successor(b, id);
         out->places[i] = (struct planner_place){
             .node = id, .heir = heir ? heir->node_id : 0, .state = state_of(q, i, node == NULL)};
-        // Finding a queue's settings means matching its policies, so that is done only if they matter.
-        if (node != NULL && node->is_leaving && out->least == 0) {
-            out->least = least_size(declared_size(b, queue_of(q)));
-        }
     }
 }
 
@@ -191,7 +180,6 @@ void broker_queue_replicas(struct broker *b, const struct broker_queue *q, struc
         .is_moving = move.from != 0 || move.to != 0 || broker_queue_recovering_on(b, q) != 0,
         .needs_recovery = queue_needs_recovery(b, queue_of(q)),
     };
-    out->least = least_size(out->declared);
     uint32_t pos = 0;
     for (const struct node *n; (n = map_next(&b->nodes, &pos, NULL, NULL));) {
         const int at = queue_place_of_node(queue_of(q), n->pub.node_id);

@@ -12,7 +12,6 @@ struct broker_replicas {
     uint32_t possible;  // The same, but no more than the cluster has nodes that are not leaving.
     uint32_t present;   // On nodes that are members of the cluster, including those that are being filled.
     uint32_t declared;  // What its arguments or the configuration ask for; 3 for a stream that names no size.
-    uint32_t least;     // As in struct planner_queue.
     bool is_moving;     // A move or a recovery is under way.
     // So many voters are gone for good, or lost their data, that it has no leader until it is recovered.
     bool needs_recovery;

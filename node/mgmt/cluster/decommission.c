@@ -5,6 +5,7 @@
 // Each round looks at the records afresh and remembers nothing that matters, so the command can be repeated
 // on any node at any time.
 #include "node/base/mem.h"
+#include "node/broker/placement/only_copy.h"
 #include "node/cluster/cluster.h"
 #include "node/config/config.h"
 #include "node/mgmt/previous_texts.h"
@@ -105,9 +106,14 @@ static void succeed(struct decommission *d)
 
 static void begin_round(void *ctx);
 
+static uint32_t pause_ms(const struct decommission *d)
+{
+    return ROUND_MS + d->visited / QUEUES_PER_ROUND_MS;
+}
+
 static void again(struct decommission *d)
 {
-    mgmt_after(d->mgmt, ROUND_MS + d->visited / QUEUES_PER_ROUND_MS, begin_round, d, &d->timer);
+    mgmt_after(d->mgmt, pause_ms(d), begin_round, d, &d->timer);
 }
 
 static void on_step(void *ctx, json_t *answer)
@@ -249,7 +255,7 @@ static void end_round(void *ctx)
                    d->waiting);
     }
     buf_printf(&state, "%s%s%c", d->trouble[0] ? ". The last error was: " : "", d->trouble, '\0');
-    if (request_left_ms(r) <= ROUND_MS) {
+    if (request_left_ms(r) <= pause_ms(d)) {
         mgmt_error(r, EXIT_TEMPFAIL, "%s. Run the command again to go on, or with --cancel to keep the node",
                    (const char *)state.ptr);
         end(d);
@@ -294,10 +300,7 @@ static bool is_described_on(const struct planner_queue *q, uint32_t node_id)
 // Describes the queue as it will be once what is under way has ended.
 static void describe_settled(struct decommission *d, const struct broker_queue *q, struct planner_queue *out)
 {
-    struct broker_replicas replicas;
     broker_planner_queue(d->mgmt->broker, q, out);
-    broker_queue_replicas(d->mgmt->broker, q, &replicas);
-    out->least = replicas.least;
     for (struct planner_place *p = out->places; p < out->places + out->count; p++) {
         if (p->state == PLANNER_LEARNER || p->state == PLANNER_BROKEN) {
             p->state = planner_find(&d->cluster, p->node) ? PLANNER_VOTER : PLANNER_VACANT;
@@ -378,8 +381,56 @@ static void on_planned(void *ctx)
     }
 }
 
+// ---- a node that is down ----
+
+static void note_given_up(void *ctx, struct span vhost, const struct broker_queue *q)
+{
+    struct decommission *d = ctx;
+    if (broker_queue_is_only_on(d->mgmt->broker, q, d->node_id)) {
+        const struct replica_move move = {.from = d->node_id};
+        queue_names_add(&d->homeless, vhost, q);
+        json_array_append_new(d->rows, plan_row(d->mgmt, vhost, q, move, "loses what only this node has"));
+    }
+}
+
+static void on_forgotten(void *ctx, json_t *answer)
+{
+    struct decommission *d = ctx;
+    json_object_del(answer, "banner");
+    mgmt_answer(d->request, answer);
+    end(d);
+}
+
+static void remove_dead_node(void *ctx)
+{
+    struct decommission *d = ctx;
+    struct mgmt_request *r = d->request;
+    if (!request_flag(r, "force")) {
+        struct buf text = {0};
+        buf_printf(&text,
+                   "node %s is not running. Start it. If it is gone for good, replace it with join_token, or "
+                   "remove it with --force. %s",
+                   name_of(d),
+                   d->homeless.count > 0 ? "Either gives up the messages that only it has, in these queues:"
+                                         : "It has the only copy of no durable queue.");
+        queue_names_put(&d->homeless, &text);
+        mgmt_fail_with_text(r, EXIT_UNAVAILABLE, &text);
+        end(d);
+    } else if (request_flag(r, "dry-run")) {
+        mgmt_list(r, "", plan_columns(), json_incref(d->rows));
+        end(d);
+    } else {
+        json_t *request = json_pack("{s:s, s:[s], s:{s:s}}", "verb", "forget_cluster_node", "args",
+                                    name_of(d), "options", "force", "true");
+        mgmt_run(d->mgmt, request, on_forgotten, d);
+        json_decref(request);
+    }
+}
+
+// ---- the command ----
+
 // Returns false after answering.
-static bool may_begin(struct decommission *d, const struct broker_node *node)
+static bool may_begin(struct decommission *d)
 {
     uint32_t staying = 0;
     for (uint32_t i = 0; i < d->cluster.count; i++) {
@@ -388,14 +439,6 @@ static bool may_begin(struct decommission *d, const struct broker_node *node)
     if (staying == 0) {
         mgmt_fail(d->request, RC_CONFLICT, EXIT_UNAVAILABLE, "%s is the last node of the cluster",
                   name_of(d));
-        return false;
-    }
-    if (!node->is_leaving && !node_is_up(d->mgmt, d->node_id)) {
-        mgmt_fail(
-            d->request, RC_CONFLICT, EXIT_UNAVAILABLE,
-            "node %s is not running. Start it. If it is gone for good, this removes it with its classic "
-            "queues: warrenctl forget_cluster_node --force %s",
-            name_of(d), name_of(d));
         return false;
     }
     return true;
@@ -407,8 +450,8 @@ static void verb_decommission(struct mgmt_request *r)
     const char *name = request_arg(r, 0);
     const struct broker_node *node = broker_node_find(b, span_str(name));
     const bool is_cancel = request_flag(r, "cancel");
-    if (is_cancel && request_flag(r, "dry-run")) {
-        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "--cancel and --dry-run do not go together");
+    if (is_cancel && (request_flag(r, "dry-run") || request_flag(r, "force"))) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "--cancel goes with neither --dry-run nor --force");
     } else if (node == NULL && !is_cancel && broker_node_has_left(b, span_str(name))) {
         mgmt_ok(r, "The node has left the cluster already.");
     } else if (node == NULL) {
@@ -421,10 +464,12 @@ static void verb_decommission(struct mgmt_request *r)
             .request = r, .mgmt = r->mgmt, .node_id = node->node_id, .rows = json_array()};
         map_init_u64(&d->moving);
         describe_cluster(d);
-        if (may_begin(d, node)) {
-            request_each_queue(r, plan_queue, on_planned, d);
-        } else {
+        if (!may_begin(d)) {
             end(d);
+        } else if (!node_is_up(r->mgmt, d->node_id) && (!node->is_leaving || request_flag(r, "force"))) {
+            request_each_queue(r, note_given_up, remove_dead_node, d);
+        } else {
+            request_each_queue(r, plan_queue, on_planned, d);
         }
     }
 }
@@ -432,12 +477,13 @@ static void verb_decommission(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "decommission",
      .run = verb_decommission,
-     .usage = "NODE [--dry-run] [--cancel]",
+     .usage = "NODE [--dry-run] [--cancel] [--force]",
      .help = "Moves every replica and durable classic queue off a running node, then stops it and removes it "
              "from "
              "the cluster. --dry-run prints the plan. The work goes on if the command is interrupted, and "
              "repeating "
-             "the command finishes it. --cancel keeps the node, with whatever has not moved yet.",
+             "the command finishes it. --cancel keeps the node, with whatever has not moved yet. With "
+             "--force it also removes a node that is down, and gives up what only that node has.",
      .flags = MGMT_WRITES_METADATA,
      .timeout_s = 86400},
 };

@@ -2,6 +2,7 @@
 // Verbs that change who is a member of queues: add_member, delete_member, grow, grow_to_count, shrink (operator-plane §1.5).
 // Texts and exit codes as RabbitMQ 4.3.6 has them where it has them.
 #include "node/base/mem.h"
+#include "node/mgmt/cluster_view.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/queues/copy_watch.h"
 #include "node/mgmt/queues/queue_request.h"
@@ -156,6 +157,7 @@ struct sweep {
     uint32_t count, next, in_flight, done;
     bool is_pumping;
     struct queue_names short_queues;  // Those that a removal has left with fewer replicas than were declared.
+    bool could_move;                  // One of them has no replica on some other node.
 };
 
 struct sweep_call {
@@ -246,7 +248,8 @@ static void sweep_end(struct sweep *s)
     if (s->short_queues.count > 0) {
         buf_printf(&warning, "these queues now have fewer replicas than they were declared with, and shrink adds none. "
                              "A classic queue gets them back by itself, on any node that is not in maintenance mode. "
-                             "For others, add replicas with grow or grow_to_count. Use decommission to move them instead:");
+                             "For others, add replicas with grow or grow_to_count%s:",
+                   s->could_move ? ". Use decommission to move them instead" : "");
         queue_names_put(&s->short_queues, &warning);
     }
     mgmt_answer(s->request, json_pack("{s:i, s:o, s:[s, s, s, s], s:o, s:o*}", "exit", EXIT_OK, "banner", json_text(banner),
@@ -269,6 +272,9 @@ static void note_if_short(struct sweep *s, const struct sweep_item *item)
     }
     if (item->size - 1 < replicas.declared) {
         queue_names_add(&s->short_queues, span_str(item->vhost), q);
+        struct cluster_view view;
+        cluster_view_get(s->request->mgmt, &view);
+        s->could_move |= view.nodes > item->size;
     }
 }
 

@@ -37,7 +37,7 @@ static struct planner_node *node(uint32_t id)
 // One place for each digit, which is its node. An underscore is a vacant place.
 static struct planner_queue queue_on(const char *digits)
 {
-    struct planner_queue q = {.quorum = MAJORITY, .least = 3, .count = (uint32_t)strlen(digits)};
+    struct planner_queue q = {.quorum = MAJORITY, .count = (uint32_t)strlen(digits)};
     for (uint32_t i = 0; i < q.count; i++) {
         q.places[i] = digits[i] == '_' ? (struct planner_place){.node = GONE + i, .state = PLANNER_VACANT}
                                        : (struct planner_place){.node = (uint32_t)(digits[i] - '0')};
@@ -149,8 +149,6 @@ START_TEST(a_replica_with_nowhere_to_go_is_dropped_only_if_enough_remain)
     node(1)->is_leaving = true;
     q = queue_on("1234");
     assert_move(&q, 1, 0);
-    q.least = 4;
-    assert_next(&q, PLANNER_NOWHERE);
 }
 END_TEST
 
@@ -302,7 +300,7 @@ static bool has_place_on(const struct planner_queue *q, uint32_t node_id)
 
 static struct planner_queue draw_queue(struct rng *rng)
 {
-    struct planner_queue q = {.quorum = MAJORITY, .least = 3};
+    struct planner_queue q = {.quorum = MAJORITY};
     const uint32_t size = 1 + below(rng, cluster.count < LIMIT_VOTERS ? cluster.count : LIMIT_VOTERS);
     while (q.count < size) {
         const uint32_t id = 1 + below(rng, cluster.count);
@@ -360,7 +358,7 @@ static bool step(uint64_t seed, struct planner_queue *q, bool is_balancing)
         return false;
     }
     const uint32_t before = q->count;
-    const bool is_sound = move.to == 0 ? node(move.from)->is_leaving && before > q->least
+    const bool is_sound = move.to == 0 ? node(move.from)->is_leaving && before > PLANNER_SAFE_SIZE
                                        : !has_place_on(q, move.to) && !node(move.to)->is_leaving;
     if (!is_sound || !has_place_on(q, move.from)) {
         ck_abort_msg("seed %lu: a move from %u to %u", seed, move.from, move.to);
