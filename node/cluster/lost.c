@@ -97,7 +97,7 @@ enum rc lost_check(struct cluster *n)
     if (n->is_store_suspect && !is_noted && since >= 0 && since < HEAL_AGAIN_S) {
         log_critical("this disk was given up for a failure %lld s ago and has failed again: no more of that "
                      "by itself. Check it; then delete the file %s/" HEALED_FILE
-                     " and start the node, or run `warrenctl forget_cluster_node --force %s` on another member, "
+                     " and start the node, or run `warrenctl decommission --force %s` on another member, "
                      "which deletes this node's classic queues",
                      (long long)since, n->config->data_dir, n->config->node_name);
         return RC_OK;

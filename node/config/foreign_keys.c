@@ -96,7 +96,7 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("cluster_partition_handling.**", "the side of a partition that has a majority always goes on"),
     IGNORED_UNLESS("cluster_formation.node_type", "disc|disk", "every node keeps its data on disk"),
     REFUSED_UNLESS("cluster_formation.node_cleanup.only_log_warning", "true",
-                   "Warren never removes a member by itself; use forget_cluster_node"),
+                   "Warren never removes a member by itself; use decommission"),
     IGNORED("cluster_formation.node_cleanup.interval", "Warren never removes a member by itself"),
     IGNORED("cluster_formation.internal_lock_retries|lock_retry_limit|lock_retry_timeout|"
             "discovery_retry_limit|discovery_retry_interval",

@@ -95,7 +95,7 @@ static void print_first_user(const struct setup *s)
         setup_text("%s%s", shell_word(setup_text("%.*swarrenctl", folder_len, s->program)), config_option(s));
     fprintf(stderr,
             "\n%s a user, and type a password for it:\n\n"
-            "    %s await_startup\n"
+            "    %s await_settled\n"
             "    %s add_user admin\n"
             "    %s set_user_tags admin administrator\n"
             "    %s set_permissions admin '.*' '.*' '.*'\n",

@@ -58,6 +58,20 @@ def test_removing_two_of_five_nodes_moves_their_replicas():
         assert read(c, "n2", "everywhere", 9, is_stream=True) == [str(n) for n in range(10)]
 
 
+def test_a_cluster_whose_queues_have_five_replicas_can_lose_a_node():
+    with Cluster(5, "quorum_queue.initial_cluster_size = 5\n") as c:
+        for name, arguments in {"by-key": {"x-queue-type": "quorum"},
+                                "by-argument": {"x-queue-type": "quorum", "x-quorum-initial-group-size": 5},
+                                "classic": {**CLASSIC, "x-consensus-engine": "raft"},
+                                "stream": {**STREAM, "x-initial-cluster-size": 5}}.items():
+            c.declare("n1", name, arguments)
+            await_members(c, name, {"n1", "n2", "n3", "n4", "n5"})
+        publish(c, "n1", "by-key", range(10))
+        c.ctl("n1", "decommission", at("n5"))
+        assert list(members(c).values()) == [{"n1", "n2", "n3", "n4"}] * 4
+        assert read(c, "n2", "by-key", 9, is_stream=False) == [str(n) for n in range(10)]
+
+
 def test_a_plan_with_nowhere_to_go_is_refused_and_shrink_warns():
     with Cluster(3) as c:
         declare_pairs(c, 1)
@@ -69,7 +83,7 @@ def test_a_plan_with_nowhere_to_go_is_refused_and_shrink_warns():
         assert "not a member" in c.ctl("n1", "decommission", at("n9"), check=False).stderr
 
         shrunk = c.ctl("n1", "shrink", at("n3"))
-        assert "fewer replicas" in shrunk.stderr
+        assert "fewer replicas" in shrunk.stderr and "decommission" not in shrunk.stderr
         assert "'quorum-0'" in shrunk.stderr
         assert "'stream-0'" in shrunk.stderr
         c.ctl("n1", "decommission", at("n3"))
@@ -78,6 +92,26 @@ def test_a_plan_with_nowhere_to_go_is_refused_and_shrink_warns():
         assert members(c, "n2") == {"quorum-0": {"n2"}, "stream-0": {"n2"}}
         assert "last node" in c.ctl("n2", "decommission", at("n2"), check=False).stderr
         c.declare("n2", "declared-alone")
+
+
+def test_doctor_and_decommission_give_the_same_advice_for_a_dead_host():
+    with Cluster(3) as c:
+        declare_pairs(c, 1)
+        c.declare("n3", "only-there", CLASSIC)
+        c.do("kill", "n3")
+        fix = wait_until(lambda: "--force" in (text := await_finding(c, "node_down")["fix"]) and text, "advice")
+        assert f"warrenctl join_token {at('n3')}" in fix
+
+        refused = c.ctl("n1", "decommission", at("n3"), check=False)
+        assert refused.returncode == 69 and "join_token" in refused.stderr
+        assert "'only-there'" in refused.stderr and "quorum-0" not in refused.stderr
+        plan = c.json("n1", "decommission", at("n3"), "--force", "--dry-run")
+        assert [row["name"] for row in plan] == ["only-there"]
+        assert at("n3") in c.json("n1", "cluster_status")["disk_nodes"]
+
+        assert fix.endswith(f"warrenctl decommission --force {at('n3')}")
+        assert "'only-there'" in c.ctl("n1", "decommission", "--force", at("n3")).stderr
+        assert at("n3") not in c.json("n1", "cluster_status")["disk_nodes"]
 
 
 def test_the_advice_of_a_refused_decommission_works_for_a_queue_that_refills_itself():

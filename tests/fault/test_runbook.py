@@ -91,12 +91,14 @@ def test_messages_that_a_lost_nodes_consumers_held_return(cluster, fault):
 
 # ---- Replace a dead host ----
 
-def test_a_replaced_host_can_carry_the_queues_once_the_check_succeeds(cluster):
+def test_a_replaced_host_can_carry_the_queues_once_the_cluster_has_settled(cluster):
     queues = Queues(cluster)
     cluster.do("wipe", "n1")
     queues.publish("n2", REPLICATED)
     give_up_disk(cluster, "n1")
-    wait_until(lambda: succeeds(cluster, "n1", INITIAL_SYNC), "the initial sync")
+    wait_until(lambda: succeeds(cluster, "n1", "ping"), "the command socket")
+    cluster.ctl("n1", "await_settled")
+    cluster.ctl("n1", INITIAL_SYNC)
     cluster.do("kill", "n2")
     queues.sent["classic"].clear()
     queues.publish("n1")

@@ -22,7 +22,7 @@ from turns import no_stall
 from waiting import LIMIT_S, wait_until
 from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
-GIVES_UP_DATA = re.compile("delete_queue|purge_queue|forget_cluster_node|force_boot|force_reset|"
+GIVES_UP_DATA = re.compile("delete_queue|purge_queue|decommission --force|force_boot|force_reset|"
                            "recover_queue|restart_stream")
 
 
@@ -34,7 +34,7 @@ def test_a_node_that_runs_with_another_secret_is_not_given_up():
     with Cluster(3) as cluster:
         Queues(cluster, "n3")
         cluster.do("stop", "n3")
-        assert "forget_cluster_node" in wait_until(
+        assert "decommission --force" in wait_until(
             lambda: await_finding(cluster, "node_down").get("last_resort"), "n2 to miss n3 as well")
         conf = Path(cluster.root, "n3.conf")
         conf.write_text(conf.read_text().replace("= local-cluster", "= another"))
@@ -233,5 +233,5 @@ def test_a_dead_host_is_rather_replaced_than_forgotten():
     with Cluster(3) as cluster:
         cluster.do("kill", "n3")
         wait_until(lambda: await_finding(cluster, "node_down").get("last_resort"), "n2 to miss n3 as well")
-        assert re.search("an empty node under its name.*deletes its classic queues.*forget_cluster_node",
+        assert re.search("join_token.*deletes its classic queues.*decommission --force",
                          await_finding(cluster, "node_down")["fix"])

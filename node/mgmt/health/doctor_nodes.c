@@ -376,7 +376,7 @@ static struct finding waiting_finding(struct doctor *d, const struct peer_info *
     } else if (level_of_older_data(c->cluster) != 0 &&
                (!refuser->refusal || refuser->refusal_kind == REFUSED_VERSION)) {
         f.advice = "follow \"Upgrade from an older release\" in docs/operating/upgrading.md, then";
-        f.inspect = json_string("warrenctl await_startup");
+        f.inspect = json_string("warrenctl await_settled");
     } else if (refusal == REFUSED_FORGOTTEN) {
         f.check = CHECK_NODE_FORGOTTEN;
         f.advice =
@@ -407,16 +407,16 @@ static struct finding waiting_finding(struct doctor *d, const struct peer_info *
         f.check = CHECK_CANNOT_JOIN;
         f.advice = "add those host names to DNS or /etc/hosts, or set warren.peer_address and restart this "
                    "node; then";
-        f.inspect = json_string("warrenctl await_startup");
+        f.inspect = json_string("warrenctl await_settled");
     } else if (c->cluster->membership != MEMBERSHIP_MEMBER) {
         f.check = CHECK_CANNOT_JOIN;
         f.advice =
             "check that the nodes named run, that their cluster port can be reached, and that all have "
             "the same list of nodes; then";
-        f.inspect = json_string("warrenctl await_startup");
+        f.inspect = json_string("warrenctl await_settled");
     } else {
         f.advice = "start the nodes that it waits for, then";
-        f.inspect = json_string("warrenctl await_startup");
+        f.inspect = json_string("warrenctl await_settled");
         f.when = "only if they are lost for good, give up the messages and changes that only they have: "
                  "stop this node and run";
         f.last_resort = json_string("warrenctl force_boot");
@@ -479,11 +479,15 @@ static void report_absent(struct doctor *d, const char *node)
         doctor_report(d, f, "%s runs, but its data is lost or damaged, and it waits to be replaced.", node);
         return;
     }
+    char replacing[400];
     if (cluster_has_majority(&d->view) && !doctor_may_be_running(d, node)) {
-        f.otherwise = "if it is gone for good, start an empty node under its name, which first names "
-                      "the queues at risk";
+        snprintf(replacing, sizeof(replacing),
+                 "if it is gone for good, replace it, which first names the queues at risk: warrenctl "
+                 "join_token %s",
+                 node);
+        f.otherwise = replacing;
         f.when = "only to go on without it, which deletes its classic queues and their bindings";
-        f.last_resort = json_sprintf("warrenctl forget_cluster_node --force %s", node);
+        f.last_resort = json_sprintf("warrenctl decommission --force %s", node);
     }
     if (peer.refusal) {
         f.advice = refusal_advice((enum peer_refusal)peer.refusal_kind);
@@ -518,7 +522,7 @@ static void check_state(struct doctor *d, const struct broker_node *n, const cha
     struct finding f = {.node = node};
     if (*text_at(status, "waiting_for")) {
         f.check = CHECK_NODE_WAITING;
-        f.inspect = json_sprintf("warrenctl -n %s await_startup", node);
+        f.inspect = json_sprintf("warrenctl -n %s await_settled", node);
         doctor_report(d, f, "%s serves no clients: %s.", node, text_at(status, "waiting_for"));
     }
     f = (struct finding){.severity = SEVERITY_WARNING, .node = node};
@@ -534,14 +538,14 @@ static void check_state(struct doctor *d, const struct broker_node *n, const cha
     }
     const char *newest = newest_node(d);
     if (strcmp(version_of(d, node), version_of(d, newest)) != 0) {
-        doctor_report(
-            d,
-            (struct finding){.severity = SEVERITY_WARNING,
-                             .check = CHECK_MIXED_VERSIONS,
-                             .node = node,
-                             .advice = "upgrade the older nodes one at a time, each after",
-                             .inspect = json_string("warrenctl -n NODE await_online_quorum_plus_one")},
-            "%s runs Warren %s, but %s runs %s.", node, version_of(d, node), newest, version_of(d, newest));
+        doctor_report(d,
+                      (struct finding){.severity = SEVERITY_WARNING,
+                                       .check = CHECK_MIXED_VERSIONS,
+                                       .node = node,
+                                       .advice = "install the same version on every host, and then run",
+                                       .inspect = json_string("warrenctl rolling_restart")},
+                      "%s runs Warren %s, but %s runs %s.", node, version_of(d, node), newest,
+                      version_of(d, newest));
     }
     if (real_or(json_object_get(status, "warren"), "log_lines_dropped", 0) > 0) {
         doctor_report(

@@ -105,9 +105,8 @@ static const struct rule {
                   "One more node failure away from losing the majority", "bring the members' nodes back",
                   .inspect = "warrenctl list_queues --global vhost name members online"},
     [NOT_VOTING] = {SEVERITY_WARNING, CHECK_REPLICA_CATCHING_UP,
-                    "A new replica is being filled and cannot vote yet",
-                    "stop no node until this succeeds on each",
-                    .inspect = "warrenctl check_if_new_quorum_queue_replicas_have_finished_initial_sync"},
+                    "A new replica is being filled and cannot vote yet", "stop no node until this succeeds",
+                    .inspect = "warrenctl await_settled"},
     [BEHIND] = {SEVERITY_WARNING, CHECK_REPLICA_CATCHING_UP,
                 "A replica is far behind its leader and is catching up",
                 "stop no other node meanwhile; quorum_status or stream_status shows how far it is, and if it "

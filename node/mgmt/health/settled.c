@@ -7,7 +7,9 @@
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/base/retry.h"
+#include "node/base/turn_watch.h"
 #include "node/base/units.h"
+#include "node/mgmt/cluster_view.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
@@ -90,6 +92,7 @@ struct wait {
     struct buf obstacle;  // The first of this round.
     struct retry retry;
     struct mgmt_timer timer;
+    struct turn_watch start;  // Until this node is up.
 };
 
 static void ask_nodes(void *ctx);
@@ -136,21 +139,43 @@ static void ask_nodes(void *ctx)
     mgmt_ask_all(w->request->mgmt, question, timeout_ms, on_node, on_round, w);
 }
 
+static uint64_t look_at_own_start(struct turn_watch *watch)
+{
+    struct wait *w = container_of(watch, struct wait, start);
+    const char *waiting = node_not_running(w->request->mgmt);
+    if (waiting && clock_mono_ns(env_system_clock()) < w->deadline_ns) {
+        request_progress(w->request, "Waiting for this node: %s", waiting);
+        return w->deadline_ns;
+    }
+    turn_watch_stop(watch);
+    if (waiting) {
+        mgmt_fail(w->request, RC_TIMEOUT, EXIT_TEMPFAIL, "the cluster has not settled: on node %s, %s",
+                  w->request->mgmt->config.node_name, waiting);
+        free(w);
+    } else {
+        ask_nodes(w);
+    }
+    return 0;
+}
+
 static void await_settled(struct mgmt_request *r)
 {
     struct wait *w = mem_alloc(sizeof(*w));
     *w = (struct wait){.request = r, .deadline_ns = request_wait_deadline_ns(r)};
-    ask_nodes(w);
+    turn_watch_start(&w->start, look_at_own_start);
 }
 
 static const struct mgmt_op ops[] = {
     {.name = "await_settled",
      .run = await_settled,
-     .help =
-         "Waits until the running nodes have finished what earlier changes have started. Each then has all "
-         "the metadata, and their queues "
-         "and streams have leaders, their policies and engines, and no replica that is still being filled.",
-     .access = MGMT_MONITORING},
+     .help = "Waits until this node is up, and the running nodes have finished what earlier changes have "
+             "started. Each then has all "
+             "the metadata, and their queues "
+             "and streams have leaders, their policies and engines, and no replica that is still being "
+             "filled. That includes the replicas of a host that was replaced.",
+     .access = MGMT_MONITORING,
+     .flags = MGMT_BEFORE_READY,
+     .timeout_s = 300},
     {.name = "local_settled", .run = local_settled, .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY},
 };
 MGMT_SUBJECT(mgmt_settled_ops, "Health checks", ops);

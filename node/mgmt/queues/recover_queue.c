@@ -249,9 +249,8 @@ static void check(void *ctx)
         char why[900];
         snprintf(why, sizeof(why),
                  "its replica on %s could still return. Start that node. If it is gone for good, give up "
-                 "its classic queues and whatever else only it has: start an empty one under the same "
-                 "name, or else: warrenctl "
-                 "forget_cluster_node --force %s",
+                 "its classic queues and whatever else only it has: replace it with join_token, or else "
+                 "remove it with: warrenctl decommission --force %s",
                  absent, absent);
         refuse(v, why);
     }
