@@ -15,6 +15,7 @@
 
 enum {
     SERVICES_MAX = 2 * CONFIG_PROTOCOLS_MAX + 2,
+    AMQP_PORT = 5672,
     MANAGEMENT_PORT = 15672,
     PROMETHEUS_PORT = 15692,
     WEBSOCKET_STEP = 100,  // Their usual ports lie among those that further nodes get for the HTTP API.
@@ -86,6 +87,11 @@ static struct service http_service(const char *prefix, uint32_t usual_port, cons
                             .tls = list_of(http_address(http->tls_ip, http->tls_port))};
 }
 
+static uint32_t default_port_of(const struct config_protocol *p)
+{
+    return p->default_port ? (uint32_t)strtoul(p->default_port, NULL, 10) : 0;
+}
+
 static void find_services(const struct node_config *c, struct services *out)
 {
     plugin_set named;
@@ -95,15 +101,14 @@ static void find_services(const struct node_config *c, struct services *out)
         const struct protocol_type *p = protocol_at(i);
         const struct config_listeners *l = protocol_listeners(c, i);
         if (l && (plugin_of_protocol(i) == 0 || (plugin_of_protocol(i) & running))) {
-            out->all[out->count++] = (struct service){
-                .prefix = p->config.prefix,
-                .listeners = l,
-                .usual_port =
-                    p->config.default_port ? (uint32_t)strtoul(p->config.default_port, NULL, 10) : 0,
-                .is_default = l->is_tcp_default,
-                .is_tls_default = l->is_tls_default,
-                .plain = l->tcp,
-                .tls = l->tls};
+            out->all[out->count++] =
+                (struct service){.prefix = p->config.prefix,
+                                 .listeners = l,
+                                 .usual_port = l == &c->amqp ? AMQP_PORT : default_port_of(&p->config),
+                                 .is_default = l->is_tcp_default,
+                                 .is_tls_default = l->is_tls_default,
+                                 .plain = l->tcp,
+                                 .tls = l->tls};
         }
         const struct config_websocket *w = &c->protocols[i].websocket;
         if (p->websocket && (plugin_named(span_str(p->websocket->plugin)) & running)) {

@@ -295,7 +295,8 @@ def test_a_secret_file_is_read_as_editors_save_it(box, tmp_path):
 @pytest.mark.parametrize("line", ["MaxProtocol = TLSv1.2", "Protocol = -TLSv1.3"])
 def test_a_host_that_forbids_tls_1_3_is_named_as_the_cause(box, tmp_path, monkeypatch, line):
     file = tmp_path / "openssl.cnf"
-    file.write_text(f"openssl_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = all\n[all]\n{line}\n")
+    file.write_text("openssl_conf = init\n[init]\nssl_conf = ssl\n"
+                    f"[ssl]\nsystem_default = all\n[all]\n{line}\n")
     with Node(box, keyed()).start() as node:
         monkeypatch.setenv("OPENSSL_CONF", str(file))
         for done in Node(box, keyed()).run("--check-config"), remote(node, keyed()):

@@ -99,7 +99,8 @@ def test_doctor_and_decommission_give_the_same_advice_for_a_dead_host():
         declare_pairs(c, 1)
         c.declare("n3", "only-there", CLASSIC)
         c.do("kill", "n3")
-        fix = wait_until(lambda: "--force" in (text := await_finding(c, "node_down")["fix"]) and text, "advice")
+        fix = wait_until(lambda: "--force" in (text := await_finding(c, "node_down")["fix"]) and text,
+                         "the advice for a dead host")
         assert f"warrenctl join_token {at('n3')}" in fix
 
         refused = c.ctl("n1", "decommission", at("n3"), check=False)

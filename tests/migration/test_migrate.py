@@ -404,7 +404,8 @@ def test_a_source_that_demands_a_client_certificate_is_named_as_the_cause(target
         for done in (migration.call("--cacert", ca.cert, "--amqp", f"amqps://localhost:{amqps}",
                                     url=f"http://guest:guest@{migration.host}"),
                      migration.call("--cacert", ca.cert, url=f"https://guest:guest@localhost:{https}")):
-            assert done.returncode != 0 and "a client certificate" in done.stderr, done.stderr
+            said = done.stdout + done.stderr
+            assert done.returncode != 0 and "demands a client certificate" in said, said
 
 
 @pytest.mark.parametrize("host, sent", [("localhost", "localhost"), ("127.0.0.1", None)])
