@@ -5,6 +5,10 @@
 // between dead and suspect (decision 7) needs no lookup. It is asked for again when dialling has failed for a while.
 // One round tries each address once, beginning with the one that worked last; the peer counts as refusing only if that
 // one, or all of them, refused.
+//
+// DNS may keep a moved peer's old address, or its absence, for half a minute. So after each failed round, the address
+// from which the peer has an open control link to us is tried once. That link has proved the secret, and whoever answers
+// must prove to be the peer, as in any dial. A NAT makes that address useless, so a failure there is no evidence.
 #include "consensus/peer/peer_internal.h"
 #include "node/base/host_trouble.h"
 #include "node/base/mem.h"
@@ -112,6 +116,45 @@ static const char *address_now(const struct peer *p)
     return is_own ? p->hello.address : p->address;
 }
 
+static bool parse_numeric(const char *host, uint16_t port, struct sockaddr_in6 *out)
+{
+    return uv_ip4_addr(host, port, (struct sockaddr_in *)out) == 0 || uv_ip6_addr(host, port, out) == 0;
+}
+
+// Gives the address that the peer calls from, with the port that it advertises. False if there is none, or if the peer is
+// recorded by a numeric address, which no cache can have outdated.
+static bool caller_address(const struct peer *p, struct sockaddr_in6 *out)
+{
+    const struct link *in = p->lanes[LANE_CONTROL].in;
+    char host[PEER_ADDRESS_MAX + 1];
+    uint16_t port = 0;
+    struct sockaddr_in6 from = {0};
+    if (!link_is_open(in) || in->is_bridged || !address_split(p->address, host, sizeof(host), &port) ||
+        parse_numeric(host, port, out) || !address_split(p->hello.address, host, sizeof(host), &port) ||
+        getpeername(in->transport.fd, (struct sockaddr *)&from, &(socklen_t){sizeof(from)}) != 0) {
+        return false;
+    }
+    *out = from;
+    if (from.sin6_family == AF_INET6 && IN6_IS_ADDR_V4MAPPED(&from.sin6_addr)) {
+        struct sockaddr_in v4 = {.sin_family = AF_INET};
+        memcpy(&v4.sin_addr, &from.sin6_addr.s6_addr[12], sizeof(v4.sin_addr));
+        *out = (struct sockaddr_in6){0};
+        memcpy(out, &v4, sizeof(v4));
+    }
+    out->sin6_port = htons(port);  // Both families have it in the same place.
+    return true;
+}
+
+static bool calls_from_elsewhere(const struct peer *p)
+{
+    struct sockaddr_in6 from;
+    bool is_elsewhere = caller_address(p, &from);
+    for (uint32_t i = 0; is_elsewhere && i < p->addrs_len; i++) {
+        is_elsewhere = memcmp(&from, &p->addrs[i], sizeof(from)) != 0;
+    }
+    return is_elsewhere;
+}
+
 static void resolve_start(struct peer *p)
 {
     char host[PEER_ADDRESS_MAX + 1];
@@ -119,7 +162,7 @@ static void resolve_start(struct peer *p)
     bool is_good = address_split(address_now(p), host, sizeof(host), &port);
     assert(is_good);  // Checked when the address was set.
     struct lookup_answer a = {.count = 1};
-    if (uv_ip4_addr(host, port, (struct sockaddr_in *)&a.addrs[0]) == 0 || uv_ip6_addr(host, port, &a.addrs[0]) == 0) {
+    if (parse_numeric(host, port, &a.addrs[0])) {
         addrs_take(p, &a);
         return;
     }
@@ -153,9 +196,26 @@ void lane_be_patient(struct lane *l)
     l->redial.pause_ms = (uint32_t)(retry_longest_ns(RETRY_DIAL) / NS_PER_MS);
 }
 
+void lane_reached(struct lane *l)
+{
+    struct peer *p = l->peer;
+    if (l->is_calling_back) {
+        addrs_take(p, &(struct lookup_answer){.count = 1, .addrs = {p->dialled_at}});  // Until that fails too.
+    }
+    l->is_calling_back = false;
+    p->reached_at = l->id == LANE_CONTROL ? p->dialled_at : p->reached_at;
+    round_begin(p);
+}
+
 void lane_retry(struct lane *l)
 {
     uint64_t now = net_now(l->peer->net);
+    const bool is_direct = l->peer->path.bridge == 0 || l == &l->peer->probe;
+    l->is_calling_back = l->id == LANE_CONTROL && is_direct && !l->is_calling_back && calls_from_elsewhere(l->peer);
+    if (l->is_calling_back) {
+        l->redial.at_ns = now;
+        return;
+    }
     const struct liveness *live = &l->peer->liveness;
     if (l->id == LANE_CONTROL && live->is_closed && live->verdict != NODE_DEAD &&
         now - live->closed_at < LIVENESS_REFUSED_NS) {
@@ -194,6 +254,10 @@ static enum link_fault fault_of(int error)
 static void dial_failed(struct lane *l, int error, uint64_t begun_at)
 {
     struct peer *p = l->peer;
+    if (l->is_calling_back) {
+        lane_retry(l);
+        return;
+    }
     if (l->id == LANE_CONTROL) {
         path_direct_failed(p, fault_of(error), begun_at);
     }
@@ -314,10 +378,35 @@ static void watch_dial(struct lane *l, int fd, uint64_t begun_at)
     link_begin(k, UV_WRITABLE);
 }
 
+static void dial_address(struct lane *l, const struct sockaddr_in6 *address)
+{
+    struct peer *p = l->peer;
+    if (l->id == LANE_CONTROL) {
+        p->dialled_at = *address;
+    }
+    p->net->metrics.dials++;
+    uint64_t begun_at = net_now(p->net);
+    int fd = -1;
+    const int error = dial_socket(address, &fd);
+    if (error == 0) {
+        watch_dial(l, fd, begun_at);
+    } else if (error == EMFILE) {
+        lane_retry(l);  // Out of descriptors: says nothing of the peer.
+    } else {
+        dial_failed(l, error, begun_at);
+    }
+}
+
 static void dial_directly(struct lane *l)
 {
     struct peer *p = l->peer;
     struct peer_net *n = p->net;
+    struct sockaddr_in6 caller;
+    l->is_calling_back = l->is_calling_back && caller_address(p, &caller);
+    if (l->is_calling_back) {
+        dial_address(l, &caller);
+        return;
+    }
     if (p->resolving) {
         l->redial.at_ns = UINT64_MAX;  // The answer sets it.
         return;
@@ -329,20 +418,7 @@ static void dial_directly(struct lane *l)
             return;
         }
     }
-    if (l->id == LANE_CONTROL) {
-        p->dialled_at = p->addrs[p->addr_next];
-    }
-    n->metrics.dials++;
-    uint64_t begun_at = net_now(n);
-    int fd = -1;
-    const int error = dial_socket(&p->addrs[p->addr_next], &fd);
-    if (error == 0) {
-        watch_dial(l, fd, begun_at);
-    } else if (error == EMFILE) {
-        lane_retry(l);  // Out of descriptors: says nothing of the peer.
-    } else {
-        dial_failed(l, error, begun_at);
-    }
+    dial_address(l, &p->addrs[p->addr_next]);
 }
 
 // The other lanes go where the control link is open. The recorded address, or what its name stands for, may have
@@ -366,6 +442,7 @@ static void dial_bridge(struct lane *l)
     struct peer *p = l->peer;
     const struct peer *bridge = path_bridge(p);
     int fd = -1;
+    l->is_calling_back = false;
     p->net->metrics.dials++;
     if (bridge && dial_socket(&bridge->reached_at, &fd) == 0) {
         watch_dial(l, fd, net_now(p->net));

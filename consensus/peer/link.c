@@ -130,7 +130,7 @@ void link_lost(struct link *l)
         liveness_closed(&p->liveness, now, is_dialled, &out);
         assert(out.changes_len == 0);  // So that this may be called from within a flush.
     }
-    if (is_dialled && !was_open && lane_id == LANE_CONTROL && l->fault != LINK_FAULT_NONE) {
+    if (is_dialled && !was_open && lane_id == LANE_CONTROL && l->fault != LINK_FAULT_NONE && !lane->is_calling_back) {
         if (l->is_bridged) {
             p->path.has_bridge_failed = true;
         } else {
@@ -266,9 +266,7 @@ static void dial_succeeded(struct link *l)
         net_changed(l->net);
     }
     if (!l->is_bridged) {
-        p->reached_at = l->lane == LANE_CONTROL ? p->dialled_at : p->reached_at;
-        p->addr_tried = 0;
-        p->is_round_refused = true;
+        lane_reached(link_lane(l));
     }
 }
 
@@ -384,6 +382,10 @@ static void greeting_failed(struct link *l, enum rc rc)
     if (l->is_dialled && h->refusal == REFUSED_SECRET && link_switch_secret(l)) {
         l->fault = LINK_FAULT_NONE;
         link_lost(l);
+        return;
+    }
+    if (l->is_dialled && link_lane(l)->is_calling_back && !h->is_peer_proven) {
+        link_lost(l);  // Somebody else answers there, which is no fault of the peer.
         return;
     }
     n->metrics.refused++;

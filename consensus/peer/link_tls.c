@@ -43,6 +43,9 @@ static void log_stranger(struct link *l, const char *why)
 
 static void report(struct link *l, enum peer_refusal kind, const char *why)
 {
+    if (l->is_dialled && link_lane(l)->is_calling_back) {
+        return;  // Somebody else may answer there, which is no fault of the peer.
+    }
     l->net->metrics.refused++;
     if (l->is_dialled) {
         lane_be_patient(link_lane(l));

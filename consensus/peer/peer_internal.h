@@ -89,6 +89,7 @@ struct lane {
     struct list dirty;      // In net->dirty: has pieces to flush.
     struct pace pace;       // Of `out`.
     struct retry redial;    // If `out` is NULL.
+    bool is_calling_back;   // Its next or current direct dial goes to the address that the peer calls from (dial.c).
     uint64_t progress_at;   // When the kernel last sent something, or output was empty.
     uint64_t progress_sent;
 };
@@ -297,6 +298,7 @@ int dial_result(int fd);
 size_t dial_packet_bytes(int fd);  // What fills one packet of the connection, up to PEER_PADDING_MAX.
 void lane_dial(struct lane *l);
 void lane_retry(struct lane *l);
+void lane_reached(struct lane *l);     // Its direct dial has been greeted.
 void lane_be_patient(struct lane *l);  // Its next retry has the longest pause.
 // The connect of the lane's dial failed with that errno. Ends the link.
 void lane_dial_failed(struct lane *l, int error);
