@@ -105,6 +105,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_leaders_ops) \
     X(mgmt_restart_ops) \
     X(mgmt_restart_safety_ops) \
+    X(mgmt_safe_drain_ops) \
     X(mgmt_standby_greeting_ops) \
     X(mgmt_standby_inquiry_ops) \
     X(mgmt_standby_uncopied_ops) \

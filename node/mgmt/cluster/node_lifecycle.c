@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about nodes: waiting, joining, stopping.
 #include "node/mgmt/cluster/node_lifecycle.h"
+#include "node/mgmt/cluster/safe_drain.h"
 #include "node/base/turn_watch.h"
 #include "node/base/units.h"
 #include "node/cluster/cluster.h"
@@ -234,7 +235,11 @@ static void on_drained(void *arg, enum rc rc, const char *text)
 
 static void verb_drain(struct mgmt_request *r)
 {
-    r->mgmt->config.maintenance(r->mgmt->config.ctx, true, on_drained, r);
+    if (request_flag(r, "when-safe")) {
+        safe_drain_begin(r);
+    } else {
+        r->mgmt->config.maintenance(r->mgmt->config.ctx, true, on_drained, r);
+    }
 }
 
 static void on_resumed_to_revive(void *arg, enum rc rc, const char *text)
@@ -307,8 +312,11 @@ static const struct mgmt_op ops[] = {
     {.name = "drain",
      .banner = "Will put node {node} into maintenance mode ...",
      .run = verb_drain,
+     .usage = "[--when-safe]",
      .help = "Puts the node into maintenance mode. It hands over its leaders, stops listening and closes "
-             "its client connections. It warns if stopping the node would cost a majority.",
+             "its client connections. It warns if stopping the node would cost a majority. With --when-safe it "
+             "first waits as await_online_quorum_plus_one does, and succeeds only if the node can stop. Of two nodes "
+             "that try at once and cannot both stop, the one with the later name goes on waiting.",
      .flags = MGMT_CHANGES | MGMT_LOCAL,
      .timeout_s = 120},
     {.name = "revive",

@@ -203,7 +203,7 @@ static json_t *explain(const struct critical *c, struct buf *out)
         buf_printf(&names, "\nTheir replicas are catching up: ");
         copy_put_bytes_left(&names, c->behind.bytes_left, c->behind.bytes_per_s);
     }
-    if (c->which == QUORUM_NOW) {
+    if (c->which != QUORUM_AT_BEST) {
         name_missing_nodes(c, "\n", &names);
     }
     if (c->silent != 0) {
@@ -274,7 +274,7 @@ static void finish(void *arg)
     struct mgmt_request *r = c->request;
     if (c->done) {
         struct buf objection = {0};
-        if (c->count > 0) {
+        if (c->count > 0 || c->silent != 0) {
             json_decref(explain(c, &objection));
         }
         c->done(c->ctx, buf_span(&objection));
@@ -312,7 +312,7 @@ static void ask_leaders(void *arg)
 {
     struct critical *c = arg;
     struct mgmt *mgmt = c->request->mgmt;
-    if (!c->is_waiting || c->count > 0) {
+    if (c->which != QUORUM_CAUGHT_UP || c->count > 0) {
         finish(c);
         return;
     }
@@ -371,7 +371,7 @@ static void verb_check_critical(struct mgmt_request *r)
 static void verb_await_quorum_plus_one(struct mgmt_request *r)
 {
     struct critical *c = mem_zalloc(sizeof(*c));
-    *c = (struct critical){.request = r, .is_waiting = true};
+    *c = (struct critical){.request = r, .is_waiting = true, .which = QUORUM_CAUGHT_UP};
     c->deadline_ns = request_wait_deadline_ns(r);
     uv_timer_init(r->mgmt->config.loop, &c->timer);
     c->timer.data = c;

@@ -10,10 +10,11 @@ typedef void quorum_critical_fn(void *ctx, struct span objection);
 
 enum quorum_case {
     QUORUM_NOW,
+    QUORUM_CAUGHT_UP,  // As now, and a replica that is catching up does not count.
     QUORUM_AT_BEST,  // As if all other nodes were up and not drained. Waiting does not end such an objection.
 };
 
-// Unlike the command, it also judges a node in maintenance mode. It does not look for replicas that are
-// catching up. `done` is called once, later. The request is not answered, and must not end before then.
+// Unlike the command, it also judges a node in maintenance mode. `done` is called once, later. The
+// request is not answered, and must not end before then.
 void quorum_critical_check(struct mgmt_request *r, enum quorum_case which, quorum_critical_fn *done,
                            void *ctx);
