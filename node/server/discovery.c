@@ -72,7 +72,9 @@ static void look_up(const struct node_config *c, struct answer *a)
         snprintf(a->problem, sizeof(a->problem), "it does not list this node, but for example %.100s",
                  a->count > 0 ? a->peers[0].name : "none");
     } else if (a->problem[0] == '\0' && a->count < c->discovery.size_hint) {
-        snprintf(a->problem, sizeof(a->problem), "it lists %u of %u nodes", a->count, c->discovery.size_hint);
+        snprintf(a->problem, sizeof(a->problem),
+                 "it lists %u of %u nodes (cluster_formation.target_cluster_size_hint)", a->count,
+                 c->discovery.size_hint);
     }
 }
 

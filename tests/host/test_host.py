@@ -3,11 +3,13 @@ import contextlib
 import json
 import os
 import re
+from pathlib import Path
 
 import pika
 import pytest
 
 from lone_node import Node, round_trip, with_mounts
+from waiting import wait_until
 
 
 def test_a_node_runs_under_an_address_space_limit(box):
@@ -52,7 +54,7 @@ def test_a_node_restarts_in_a_deep_directory(box):
 
 
 @contextlib.contextmanager
-def named_hosts(box, tmp_path, hosts, conf):
+def named_hosts(box, tmp_path, hosts, conf, secret="s"):
     """A node on 127.0.0.2 and up for each host name. They all resolve names with tmp_path/hosts."""
     (tmp_path / "host.conf").write_text("multi on\n")
     (tmp_path / "nsswitch.conf").write_text("hosts: files\n")
@@ -62,7 +64,8 @@ def named_hosts(box, tmp_path, hosts, conf):
         nodes = [stack.enter_context(Node(box, name=f"mq@{host}", wrap=wrap)) for host in hosts]
         for i, node in enumerate(nodes):
             node.basics = re.sub(r"warren.cluster.listener.*\n", "", node.basics)
-            node.configure(f"{conf}warren.cluster_secret = s\ndistribution.listener.port_range.min = {port}\n"
+            node.configure(f"{conf}warren.cluster_secret = {secret}\n"
+                           f"distribution.listener.port_range.min = {port}\n"
                            f"distribution.listener.interface = 127.0.0.{i + 2}\n")
         yield nodes
 
@@ -85,7 +88,7 @@ def test_nodes_wait_for_dns_and_form_one_cluster(box, tmp_path):
     hosts = ["a.test", "b.test", "c.test"]
     write_hosts(tmp_path, hosts, listed=1)
     with named_hosts(box, tmp_path, hosts, DNS + "cluster_formation.target_cluster_size_hint = 2\n") as nodes:
-        nodes[0].launch().await_log("it lists 1 of 2 nodes")
+        nodes[0].launch().await_log("it lists 1 of 2 nodes (cluster_formation.target_cluster_size_hint)")
         write_hosts(tmp_path, hosts, listed=2)
         nodes[0].await_log("mq@b.test")
         write_hosts(tmp_path, hosts, listed=3)  # The first node now holds an outdated list.
@@ -103,3 +106,53 @@ def test_pods_form_one_cluster_by_ordinal(box, tmp_path, hint):
         for node in reversed(nodes):
             node.launch()
         assert members(nodes[2], 3) == [node.name for node in nodes]
+
+
+PODS = "cluster_formation.peer_discovery_backend = k8s\ncluster_formation.target_cluster_size_hint = 3\n"
+
+
+def test_a_pod_is_reached_although_the_others_have_its_old_address(box, tmp_path):
+    """The third pod moves to 127.0.0.1, from which every connection over loopback comes."""
+    hosts = [f"mq-{i}.nodes.default" for i in range(3)]
+    write_hosts(tmp_path, hosts)
+    with named_hosts(box, tmp_path, hosts, PODS + "warren.cluster.tls.auth = secret\n", "s" * 32) as nodes:
+        for node in nodes:
+            node.launch()
+        assert len(members(nodes[2], 3)) == 3 and nodes[2].stop() == 0
+        conf = Path(nodes[2].conf)
+        conf.write_text(conf.read_text().replace("interface = 127.0.0.4", "interface = 127.0.0.1"))
+        assert len(members(nodes[2].launch(), 3)) == 3
+        round_trip(nodes[2].connect())
+
+
+def test_doctor_names_the_size_hint_that_a_single_pod_waits_for(box, tmp_path):
+    hosts = ["mq-0.nodes.default"]
+    write_hosts(tmp_path, hosts)
+    with named_hosts(box, tmp_path, hosts, PODS) as (node,):
+        node.launch().await_log("waiting for ")
+        wait_until(lambda: "target_cluster_size_hint" in node.ctl("doctor", check=False).stdout, "the advice",
+                   details=lambda: node.ctl("doctor", check=False))
+        node.stop()
+        path = Path(node.conf)
+        path.write_text(path.read_text().replace("size_hint = 3", "size_hint = 1"))
+        round_trip(node.start().connect())
+
+
+def test_commands_take_the_name_of_a_pod(box, tmp_path):
+    hosts = [f"mq-{i}.nodes.default" for i in range(4)]
+    write_hosts(tmp_path, hosts)
+    with named_hosts(box, tmp_path, hosts, PODS) as nodes:
+        for node in nodes:
+            node.launch()
+        members(nodes[0], 4)
+        ctl = nodes[0].ctl
+        ctl("publish", "q", "body", "--declare", "--queue-type", "classic")
+        for name in ("mq-1", "mq@mq-2", "mq-3.nodes"):
+            ctl("move_queue", "q", name)
+        for name in ("mq", "mq-", "mq-3.no", "other@mq-3", "mq-4", "m" * 250):
+            assert "is not a member" in ctl("decommission", name, check=False).stderr, name
+        assert ctl("decommission", "m" * 5000, check=False).returncode == 64
+        said = ctl("decommission", "mq-3", "--formatter", "json").stdout
+        assert "mq@mq-3.nodes.default has left" in said and "replicas" in said and "systemctl" not in said
+        assert "already" in ctl("decommission", "mq-3", "--formatter", "json").stdout
+        assert members(nodes[0], 3) == [node.name for node in nodes[:3]]

@@ -84,6 +84,14 @@ static void note_trouble(struct decommission *d, json_t *answer)
 
 // ---- removing the node ----
 
+static const char *next_step(const struct decommission *d)
+{
+    return strcmp(d->mgmt->config.settings->discovery.backend, "k8s") == 0
+               ? "First lower the StatefulSet's replicas, and then delete the pod's volume claim"
+               : "On its host, first disable the service (systemctl disable warren) or remove the container, "
+                 "and then delete its data directory";
+}
+
 static void succeed(struct decommission *d)
 {
     struct buf text = {0};
@@ -95,10 +103,9 @@ static void succeed(struct decommission *d)
         d->request,
         json_pack("{s:i, s:s, s:s, s:o, s:o*}", "exit", EXIT_OK, "result", "ok", "node",
                   d->mgmt->config.node_name, "message",
-                  json_sprintf("Moved %u queues and streams. %s has left the cluster and is stopped. On its "
-                               "host, first disable the service (systemctl disable warren), and then delete "
-                               "its data directory. An empty node that starts there would join again.",
-                               d->total, name_of(d)),
+                  json_sprintf("Moved %u queues and streams. %s has left the cluster and is stopped. %s. An "
+                               "empty node that starts there would join again.",
+                               d->total, name_of(d), next_step(d)),
                   "warning", text.len > 0 ? json_span(buf_span(&text)) : NULL));
     buf_deinit(&text);
     end(d);

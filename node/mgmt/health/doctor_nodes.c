@@ -53,6 +53,12 @@ static bool has_unresolved_peer(struct doctor *d)
     return is_unresolved;
 }
 
+static bool waits_for_size_hint(const struct config_discovery *discovery)
+{
+    return discovery->size_hint > 1 && !discovery->seed_node &&
+           strcmp(discovery->backend, "classic_config") != 0;
+}
+
 static const char *refusal_advice(enum peer_refusal kind)
 {
     switch (kind) {
@@ -403,6 +409,12 @@ static struct finding waiting_finding(struct doctor *d, const struct peer_info *
         f.check = CHECK_NODE_REPLACING;
         f.advice = "mount the volume with its data and restart it. If that is lost for good, see \"Replace a "
                    "dead host\" in the runbook";
+    } else if (c->cluster->membership != MEMBERSHIP_MEMBER && waits_for_size_hint(&c->settings->discovery)) {
+        f.check = CHECK_CANNOT_JOIN;
+        f.advice = "a new cluster forms only when as many nodes run, and are in DNS, as "
+                   "cluster_formation.target_cluster_size_hint says. Start the missing ones, or if the new "
+                   "cluster is to be smaller, lower that key and restart this node; then";
+        f.inspect = json_string("warrenctl await_startup");
     } else if (c->cluster->membership != MEMBERSHIP_MEMBER && has_unresolved_peer(d)) {
         f.check = CHECK_CANNOT_JOIN;
         f.advice = "add those host names to DNS or /etc/hosts, or set warren.peer_address and restart this "
