@@ -45,6 +45,7 @@ struct http_request {
     const struct http_route *route;
     json_t *params, *json, *kept, *sampled;
     void (*next)(struct http_request *r);
+    uint32_t asked_count;  // Operations that run at once. The request must not be answered before they are.
     struct fetch *fetch;  // An outbound request for which it waits. It is cancelled when the node stops.
 
     enum http_stage stage;

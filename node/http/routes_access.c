@@ -37,34 +37,53 @@ static void put_limit(struct http_request *r)
     http_ask(r, operation, route_changed);
 }
 
-// r->kept has the permissions that are still to be set, by vhost.
-static void put_next_permission(struct http_request *r, json_t *answer)
+static void put_next_permissions(struct http_request *r);
+
+static void on_permission_put(struct http_request *r, json_t *answer)
 {
-    void *next = json_object_iter(r->kept);
-    if (span_equal(json_bytes(json_object_get(answer, "cause")), span_str("not_found"))) {
-        http_fail(r, 400, "the user was created without some of its permissions: %.*s",
-                  SPAN_TEXT(json_bytes(json_object_get(answer, "error"))));
+    if (!answer_is_ok(answer) && !json_object_get(r->kept, "failure")) {
+        json_object_set(r->kept, "failure", answer);
+    }
+    if (--r->asked_count == 0) {
+        put_next_permissions(r);
+    }
+}
+
+// r->kept has the "permissions" that are still to be set, by vhost, and the first "failure". Changes that are
+// asked for together share their syncs.
+static void put_next_permissions(struct http_request *r)
+{
+    enum { VHOSTS_AT_ONCE = 256 };
+    json_t *left = json_object_get(r->kept, "permissions"), *failure = json_object_get(r->kept, "failure");
+    if (strcmp(text_at(failure, "cause"), "not_found") == 0) {
+        http_fail(r, 400, "the user was created without some of its permissions: %s",
+                  text_at(failure, "error"));
         return;
     }
-    if (http_fail_with(r, answer)) {
+    if (failure && http_fail_with(r, failure)) {
         return;
     }
-    if (!next) {
+    for (void *next; r->asked_count < VHOSTS_AT_ONCE && (next = json_object_iter(left)); r->asked_count++) {
+        json_t *operation = http_operation(r, "put_permission"),
+               *entry = json_deep_copy(json_object_iter_value(next));
+        operation_set(operation, "vhost", json_object_iter_key(next));
+        json_object_set_new(entry, "user", json_string(route_param(r, "name")));
+        json_object_set_new(operation, "document", entry);
+        json_object_del(left, json_object_iter_key(next));
+        http_ask(r, operation, on_permission_put);
+    }
+    if (r->asked_count == 0) {
         http_respond(r, 201, NULL, NULL);
-        return;
     }
-    json_t *operation = http_operation(r, "put_permission"),
-           *entry = json_deep_copy(json_object_iter_value(next));
-    operation_set(operation, "vhost", json_object_iter_key(next));
-    json_object_set_new(entry, "user", json_string(route_param(r, "name")));
-    json_object_set_new(operation, "document", entry);
-    json_object_del(r->kept, json_object_iter_key(next));
-    http_ask(r, operation, put_next_permission);
 }
 
 static void on_user_put(struct http_request *r, json_t *answer)
 {
-    (json_is_true(json_object_get(answer, "created")) ? put_next_permission : route_changed)(r, answer);
+    if (answer_is_ok(answer) && json_is_true(json_object_get(answer, "created"))) {
+        put_next_permissions(r);
+    } else {
+        route_changed(r, answer);
+    }
 }
 
 static bool is_object_of_objects(json_t *value)
@@ -86,7 +105,7 @@ static void put_user(struct http_request *r)
     } else if (permissions && !json_is_null(permissions) && !is_object_of_objects(permissions)) {
         http_fail(r, 400, "'permissions' must have an object with configure, write and read for each vhost");
     } else {
-        r->kept = json_deep_copy(permissions);
+        r->kept = json_pack("{s:o*}", "permissions", json_deep_copy(permissions));
         json_t *operation = route_operation(r);
         route_add_body(r, operation);
         http_ask(r, operation, on_user_put);
@@ -172,39 +191,6 @@ static void respond_with_vhost(struct http_request *r)
 static void get_vhost(struct http_request *r)
 {
     listing_find(r, respond_with_vhost);
-}
-
-static void delete_next_user(struct http_request *r, json_t *answer)
-{
-    const char *cause = json_string_value(json_object_get(answer, "cause"));
-    if (answer && !(cause && strcmp(cause, "not_found") == 0) && http_fail_with(r, answer)) {
-        return;
-    }
-    json_t *users = json_object_get(r->json, "users");
-    if (json_array_size(users) == 0) {
-        http_respond(r, 204, NULL, NULL);
-        return;
-    }
-    json_t *operation = route_operation(r);
-    operation_add_arg(operation, json_string_value(json_array_get(users, json_array_size(users) - 1)));
-    json_array_remove(users, json_array_size(users) - 1);
-    http_ask(r, operation, delete_next_user);
-}
-
-static void delete_users(struct http_request *r)
-{
-    json_t *users = json_object_get(r->json, "users");
-    bool is_valid = json_is_array(users);
-    for (size_t i = 0; i < json_array_size(users); i++) {
-        json_t *name = json_array_get(users, i);
-        is_valid =
-            is_valid && json_is_string(name) && strlen(json_string_value(name)) == json_string_length(name);
-    }
-    if (is_valid) {
-        delete_next_user(r, NULL);
-    } else {
-        http_fail(r, 400, "'users' must be an array of names");
-    }
 }
 
 static void on_permissions(struct http_request *r, json_t *answer)
@@ -319,7 +305,7 @@ const struct http_route http_access_routes[] = {
 
     {"GET", "users", route_list, USERS},
     {"GET", "users/without-permissions", list_users_without_permissions, USERS},
-    {"POST", "users/bulk-delete", delete_users, .verb = "delete_user"},
+    {"POST", "users/bulk-delete", route_put, .verb = "delete_users"},
     {"GET", "users/:name", route_one, USERS},
     {"PUT", "users/:name", put_user, .verb = "put_user"},
     {"DELETE", "users/:name", route_change, "delete_user", .inputs = "name"},

@@ -210,3 +210,13 @@ void access_audit(struct mgmt_request *r, json_t *answer)
               "%.*s", (int)action.len, (const char *)action.ptr);
     buf_deinit(&action);
 }
+
+void request_audit_as(struct mgmt_request *r, const char *verb, const char *argument)
+{
+    struct mgmt_request one = {.mgmt = r->mgmt, .op = mgmt_op_find(verb), .request = json_copy(r->request)};
+    json_object_set_new(one.request, "args", json_pack("[o]", json_text(argument)));
+    json_t *answer = json_pack("{s:i}", "exit", EXIT_OK);
+    access_audit(&one, answer);
+    json_decref(answer);
+    json_decref(one.request);
+}

@@ -113,6 +113,8 @@ MUST_USE bool request_require(struct mgmt_request *r, enum broker_access access,
 // function runs between them.
 void request_act(struct mgmt_request *r);
 void mgmt_act_no_more(struct mgmt *c);
+// Writes the audit line that a successful `verb` with this argument would have, for a request about many objects.
+void request_audit_as(struct mgmt_request *r, const char *verb, const char *argument);
 // Whether the caller has a tag, or a stronger one.
 bool request_has_access(struct mgmt_request *r, enum mgmt_access access);
 // Whether the caller may run this operation in a vhost, which may be NULL for one that is gone. That takes

@@ -239,7 +239,7 @@ ELSEWHERE = {
                                          "load_messages load_position load_extent restore_pause "
                                          "load_renew unload_messages unload_extent unload_chunks",
     "do not depend on the topology": "hash_new_password get_vhost_state set_vhost_state check_vhost_closed "
-                                     "restore_delay_expiry join_token",
+                                     "restore_delay_expiry join_token delete_users",
     "take a node out of service": "stop shutdown stop_app start_app reset force_reset join_cluster "
                                   "drain revive forget_cluster_node restart_remember restart_drain "
                                   "restart_execute restart_await_next",

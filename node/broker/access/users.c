@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Users: their projection, logging in, and changes to them.
 #include "node/base/log.h"
+#include "node/base/reply_code.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
 
@@ -231,4 +232,67 @@ void broker_user_delete(struct broker *b, const char *name, broker_done_fn *done
     const struct record_edit edit = {
         .path = path_user(span_str(name)), .how = PUT_EXISTING, .extend = disown_when_deleted};
     record_edit(b, &edit, done, ctx);
+}
+
+// ---- deleting many ----
+
+// The last user of a command may add a megabyte of shovels to disown.
+enum { DELETION_USERS_MAX = 1000, DELETION_BYTES_MAX = 256 << 10, DELETION_ATTEMPTS_MAX = 100 };
+
+struct deletion {
+    const char *const *names;
+    size_t count;
+    uint32_t attempts;
+    broker_done_fn *done;
+    void *ctx;
+};
+
+static void add_deletion(struct broker *b, struct meta_command *c, const char *name)
+{
+    const struct meta_path path = path_user(span_str(name));
+    meta_delete(c, &path, META_IF_ANY, 0);
+    disown_when_deleted(b, c, &path, false);
+}
+
+static void on_deletion_committed(struct op *op, const struct meta_result *r)
+{
+    struct deletion *d = op->ctx;
+    const bool has_shovel_changed = r->rc == RC_NOT_FOUND || r->rc == RC_CONFLICT;
+    if (r->rc == RC_OK) {
+        op_ok(op);
+    } else if (has_shovel_changed && ++d->attempts < DELETION_ATTEMPTS_MAX) {
+        struct meta_command c;
+        meta_command_init(&c);
+        for (size_t i = 0; i < d->count; i++) {
+            add_deletion(op->broker, &c, d->names[i]);
+        }
+        op_submit(op, &c);
+    } else {
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "the users were not deleted: %s", rc_text(r->rc));
+    }
+}
+
+static void on_deleted(void *ctx, const struct broker_result *result)
+{
+    struct deletion *d = ctx;
+    d->done(d->ctx, result);
+    free(d);
+}
+
+size_t broker_users_delete(struct broker *b, const char *const *names, size_t count, broker_done_fn *done,
+                           void *ctx)
+{
+    assert(count > 0);
+    struct meta_command c;
+    meta_command_init(&c);
+    size_t taken = 0;
+    while (taken < count && taken < DELETION_USERS_MAX && c.bytes.len < DELETION_BYTES_MAX) {
+        add_deletion(b, &c, names[taken++]);
+    }
+    struct deletion *d = mem_alloc(sizeof(*d));
+    *d = (struct deletion){.names = names, .count = taken, .done = done, .ctx = ctx};
+    struct op *op = op_create(b, NULL, span_str(""), on_deleted, d);
+    op->committed = on_deletion_committed;
+    op_submit(op, &c);
+    return taken;
 }

@@ -45,6 +45,10 @@ void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_
                      broker_done_fn *done, void *ctx);
 // Its permissions go with it.
 void broker_user_delete(struct broker *b, const char *name, broker_done_fn *done, void *ctx);
+// Deletes the first of these users with one command, and returns how many that has room for. A missing user
+// is no error. The names must be valid, and are borrowed until `done`.
+size_t broker_users_delete(struct broker *b, const char *const *names, size_t count, broker_done_fn *done,
+                           void *ctx);
 
 // ---- permissions ----
 // A check also fails while a back end is being asked about it (grants.h).

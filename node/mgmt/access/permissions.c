@@ -52,11 +52,14 @@ static void clear_topic_permissions(struct mgmt_request *r)
 
 // ---- in all vhosts ----
 
-// It goes through the vhosts one after another.
+// Changes that are submitted together share their syncs.
+enum { VHOSTS_AT_ONCE = 256 };
+
 struct everywhere {
     struct mgmt_request *request;
     json_t *vhosts;  // Their names.
-    size_t next;
+    size_t started, ended;
+    struct broker_result result;  // The first failure.
 };
 
 static void add_vhost_name(void *ctx, struct broker_vhost *v, struct span name)
@@ -66,26 +69,40 @@ static void add_vhost_name(void *ctx, struct broker_vhost *v, struct span name)
     }
 }
 
-static void set_in_next_vhost(void *ctx, const struct broker_result *result)
+static void set_in_next_vhosts(struct everywhere *e);
+
+static void on_set_in_vhost(void *ctx, const struct broker_result *result)
 {
     struct everywhere *e = ctx;
     struct mgmt_request *r = e->request;
-    const char *vhost = json_string_value(json_array_get(e->vhosts, e->next++));
     const bool is_vhost_gone =
         result->rc == RC_NOT_FOUND && broker_user_exists(r->mgmt->broker, span_str(request_arg(r, 0)));
-    const struct broker_result ok = {.rc = RC_OK};
-    result = is_vhost_gone ? &ok : result;
-    if (vhost && result->rc == RC_OK) {
-        const struct broker_permission p = {
-            .user = request_arg(r, 0),
-            .vhost = vhost,
-            .patterns = {request_arg(r, 1), request_arg(r, 2), request_arg(r, 3)}};
-        broker_permission_put(r->mgmt->broker, &p, set_in_next_vhost, e);
+    if (!is_vhost_gone && e->result.rc == RC_OK) {
+        e->result = *result;
+    }
+    if (++e->ended == e->started) {
+        set_in_next_vhosts(e);
+    }
+}
+
+static void set_in_next_vhosts(struct everywhere *e)
+{
+    struct mgmt_request *r = e->request;
+    if (e->result.rc != RC_OK || e->ended == json_array_size(e->vhosts)) {
+        request_user_done(r, &e->result);
+        json_decref(e->vhosts);
+        free(e);
         return;
     }
-    request_user_done(r, result);
-    json_decref(e->vhosts);
-    free(e);
+    request_act(r);
+    while (e->started < json_array_size(e->vhosts) && e->started - e->ended < VHOSTS_AT_ONCE) {
+        const struct broker_permission p = {
+            .user = request_arg(r, 0),
+            .vhost = json_string_value(json_array_get(e->vhosts, e->started++)),
+            .patterns = {request_arg(r, 1), request_arg(r, 2), request_arg(r, 3)}};
+        broker_permission_put(r->mgmt->broker, &p, on_set_in_vhost, e);
+    }
+    mgmt_act_no_more(r->mgmt);
 }
 
 static void set_permissions_globally(struct mgmt_request *r)
@@ -96,7 +113,7 @@ static void set_permissions_globally(struct mgmt_request *r)
     struct everywhere *e = mem_alloc(sizeof(*e));
     *e = (struct everywhere){.request = r, .vhosts = json_array()};
     broker_vhost_each(r->mgmt->broker, add_vhost_name, e->vhosts);
-    set_in_next_vhost(e, &(struct broker_result){.rc = RC_OK});
+    set_in_next_vhosts(e);
 }
 
 // ---- listings ----

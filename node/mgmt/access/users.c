@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about users: passwords, tags and limits.
+#include "node/base/mem.h"
 #include "node/mgmt/access/password_check.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include <stdlib.h>
@@ -64,6 +65,78 @@ static void delete_user(struct mgmt_request *r)
     if (request_may_change_user(r, span_str(request_arg(r, 0)))) {
         broker_user_delete(r->mgmt->broker, request_arg(r, 0), request_user_done, r);
     }
+}
+
+struct bulk_deletion {
+    struct mgmt_request *request;
+    json_t *names;        // An object with those of the existing users as its keys, so each counts once.
+    const char **list;    // The same keys.
+    size_t deleted, end;  // The command under way has the users between these positions.
+};
+
+static void bulk_deletion_free(struct bulk_deletion *d)
+{
+    json_decref(d->names);
+    free(d->list);
+    free(d);
+}
+
+static void delete_next_users(void *ctx, const struct broker_result *result)
+{
+    struct bulk_deletion *d = ctx;
+    struct mgmt_request *r = d->request;
+    for (; result->rc == RC_OK && d->deleted < d->end; d->deleted++) {
+        request_audit_as(r, "delete_user", d->list[d->deleted]);
+    }
+    const size_t left = json_object_size(d->names) - d->deleted;
+    if (result->rc != RC_OK || left == 0) {
+        bulk_deletion_free(d);
+        mgmt_broker_done(r, result);
+    } else if (request_left_ms(r) == 0) {
+        bulk_deletion_free(d);
+        mgmt_fail(r, RC_TIMEOUT, EXIT_TEMPFAIL, "the time is up, and %zu of the users are left", left);
+    } else {
+        request_act(r);
+        d->end += broker_users_delete(r->mgmt->broker, d->list + d->deleted, left, delete_next_users, d);
+        mgmt_act_no_more(r->mgmt);
+    }
+}
+
+// Returns false if it has answered.
+static bool choose_users(struct bulk_deletion *d, json_t *users)
+{
+    struct mgmt_request *r = d->request;
+    bool is_valid = json_is_array(users);
+    for (size_t i = 0; is_valid && i < json_array_size(users); i++) {
+        const char *name = json_string_value(json_array_get(users, i));
+        is_valid = name && strlen(name) == json_string_length(json_array_get(users, i));
+        if (is_valid && broker_user_exists(r->mgmt->broker, span_str(name))) {
+            if (!request_may_change_user(r, span_str(name))) {
+                return false;
+            }
+            json_object_set_new(d->names, name, json_null());
+        }
+    }
+    if (!is_valid) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "'users' must be an array of names");
+    }
+    return is_valid;
+}
+
+static void delete_users(struct mgmt_request *r)
+{
+    struct bulk_deletion *d = mem_alloc(sizeof(*d));
+    *d = (struct bulk_deletion){.request = r, .names = json_object()};
+    if (!choose_users(d, json_object_get(json_object_get(r->request, "document"), "users"))) {
+        bulk_deletion_free(d);
+        return;
+    }
+    d->list = mem_alloc(json_object_size(d->names) * sizeof(*d->list));
+    size_t count = 0;
+    for (void *at = json_object_iter(d->names); at; at = json_object_iter_next(d->names, at)) {
+        d->list[count++] = json_object_iter_key(at);
+    }
+    delete_next_users(d, &(struct broker_result){.rc = RC_OK});
 }
 
 static void on_authenticated(struct mgmt_request *r, const char *name, const struct principal *user)
@@ -182,6 +255,11 @@ static const struct mgmt_op ops[] = {
      .usage = "USER",
      .help = "Deletes a user with its permissions, and closes its connections.",
      .flags = MGMT_WRITES_METADATA | MGMT_OVER_URL},
+    {.name = "delete_users",
+     .run = delete_users,
+     .audit_name = "delete_users",
+     .flags = MGMT_WRITES_METADATA | MGMT_INTERNAL,
+     .timeout_s = 60},
     {.name = "set_user_tags",
      .run = set_user_tags,
      .usage = "USER [TAG...]",
