@@ -5,7 +5,7 @@
 
 enum {
     PROCESS_FIXED = 17,  // Log files, the lock, the executors, libuv's and the HTTP server's own, and /proc.
-    PER_LOOP = 5,        // Two epoll instances, a wake-up and a pipe.
+    PER_LOOP = 6,        // Two epoll instances, two wake-ups and a pipe.
     OTHER_LOOPS = 2,     // The admin and HTTP threads.
     STORAGE = 46,        // The disk's 32 spares, the WAL's open files, and LMDB with a snapshot.
     PER_STREAM = 2,      // A segment and its index.

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // The loop of a worker: a mailbox drained and a turn run in the prepare phase of each iteration, so that whatever the
-// poll phase read is worked off and flushed before the loop waits again. One uv_async wakes it, one uv_timer holds the
+// poll phase read is worked off and flushed before the loop waits again. One loop_waker wakes it, one uv_timer holds the
 // nearest deadline.
 #include "node/server/worker.h"
 #include "node/base/block.h"
 #include "node/base/env.h"
-#include "node/base/loop_wake.h"
+#include "node/base/loop_waker.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/thread.h"
@@ -21,6 +21,9 @@ enum { SWEEP_BYTES = 1 << 20 };  // Of large bodies freed in a turn: a quarter o
 
 enum { JOBS_SLICE_MS = 8, JOBS_BETWEEN_LOOKS = 4 };
 
+// Only the wake-up of a loop that waits takes a system call.
+enum worker_state { WORKER_RUNNING, WORKER_WOKEN, WORKER_WAITING };
+
 struct post {
     struct job job;  // First; done runs fn.
     void (*fn)(void *arg);
@@ -31,7 +34,9 @@ struct post {
 struct worker {
     struct worker_config config;
     uv_loop_t loop;
-    uv_async_t async;
+    struct loop_waker *waker;
+    // An enum worker_state. It is only ever exchanged, so a turn sees all that was written before the wake-ups that it clears.
+    _Atomic int shared_state;
     uv_prepare_t prepare;
     uv_timer_t timer;
     struct inbox inbox;
@@ -39,7 +44,7 @@ struct worker {
     pthread_t thread;
     _Atomic bool shared_stop;  // Set by worker_stop, release.
     bool is_stopping;          // Worker's own.
-    bool wants_turn;           // Likewise. It has woken itself, which needs no system call.
+    bool wants_turn;           // Likewise. It has woken itself.
 };
 
 static _Thread_local struct worker *running;
@@ -81,11 +86,6 @@ static void on_timer(uv_timer_t *t)
     (void)t;  // The turn follows in this iteration.
 }
 
-static void on_async(uv_async_t *a)
-{
-    (void)a;
-}
-
 static void let_go(uv_handle_t *handle, void *arg)
 {
     (void)arg;
@@ -96,7 +96,7 @@ static void close_all(struct worker *w)
 {
     w->is_stopping = true;
     w->config.stopping(w->config.ctx);
-    uv_close((uv_handle_t *)&w->async, NULL);
+    loop_waker_close(w->waker);
     uv_close((uv_handle_t *)&w->prepare, NULL);
     uv_close((uv_handle_t *)&w->timer, NULL);
     uv_walk(&w->loop, let_go, NULL);  // What is still open, such as the timer of a waiting command, must not hold up the end.
@@ -106,6 +106,7 @@ static void on_prepare(uv_prepare_t *p)
 {
     struct worker *w = p->data;
     w->wants_turn = false;
+    atomic_exchange(&w->shared_state, WORKER_RUNNING);
     drain_slice(w);
     if (atomic_load_explicit(&w->shared_stop, memory_order_acquire)) {
         drain(w);
@@ -120,6 +121,9 @@ static void on_prepare(uv_prepare_t *p)
         deadline = 0;
     }
     if (block_sweep(SWEEP_BYTES) || slice_has_tasks()) {
+        deadline = 0;
+    }
+    if (deadline != 0 && atomic_exchange(&w->shared_state, WORKER_WAITING) == WORKER_WOKEN) {
         deadline = 0;
     }
     turn_end();
@@ -139,7 +143,7 @@ enum rc worker_create(const struct worker_config *config, struct worker **out)
     struct worker *w = mem_zalloc(sizeof(*w));
     w->config = *config;
     inbox_init(&w->inbox);
-    if (uv_loop_init(&w->loop) != 0 || uv_async_init(&w->loop, &w->async, on_async) != 0) {
+    if (uv_loop_init(&w->loop) != 0 || (w->waker = loop_waker_create(&w->loop)) == NULL) {
         free(w);
         return RC_SYSTEM;
     }
@@ -182,6 +186,7 @@ void worker_destroy(struct worker *w)
 {
     drain(w);
     uv_loop_close(&w->loop);
+    loop_waker_destroy(w->waker);
     free(w);
 }
 
@@ -199,8 +204,8 @@ void worker_wake(struct worker *w)
 {
     if (w == running) {
         w->wants_turn = true;
-    } else {
-        loop_wake(&w->async);
+    } else if (atomic_exchange(&w->shared_state, WORKER_WOKEN) == WORKER_WAITING) {
+        loop_waker_send(w->waker);
     }
 }
 

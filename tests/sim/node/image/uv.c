@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The part of libuv that a node uses, for a simulated node. An iteration has libuv's phases in libuv's order:
 // timers, prepare handles, waiting, descriptors and wake-ups, and then the handles that were closed.
+#include "node/base/loop_waker.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "tests/sim/node/image/descriptors.h"
@@ -215,6 +216,38 @@ int uv_async_send(uv_async_t *async)
         kernel_wake(&l->watcher);
     }
     return 0;
+}
+
+// These take the place of node/base/loop_waker.c.
+struct loop_waker {
+    uv_async_t async;
+};
+
+static void on_woken(uv_async_t *async)
+{
+    (void)async;
+}
+
+struct loop_waker *loop_waker_create(uv_loop_t *loop)
+{
+    struct loop_waker *w = mem_zalloc(sizeof(*w));
+    uv_async_init(loop, &w->async, on_woken);
+    return w;
+}
+
+void loop_waker_send(struct loop_waker *w)
+{
+    uv_async_send(&w->async);
+}
+
+void loop_waker_close(struct loop_waker *w)
+{
+    uv_close((uv_handle_t *)&w->async, NULL);
+}
+
+void loop_waker_destroy(struct loop_waker *w)
+{
+    free(w);
 }
 
 static void run_work(void *arg)
