@@ -39,7 +39,10 @@ void escape_text(struct buf *out, struct span s)
 {
     for (size_t at = 0, n; at < s.len; at += n) {
         const uint8_t *p = s.ptr + at;
-        n = utf8_char_len(rest_of(s, at));
+        for (n = 0; at + n < s.len && p[n] >= ' ' && p[n] <= '~';) {
+            n++;
+        }
+        n = n > 0 ? n : utf8_char_len(rest_of(s, at));
         if (n > 0 && !is_control(p, n)) {
             buf_bytes(out, p, n);
             continue;

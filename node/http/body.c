@@ -9,6 +9,7 @@
 #include "node/mgmt/document.h"
 #include "node/mgmt/free_memory.h"
 #include "node/mgmt/json.h"
+#include "node/mgmt/json_parse.h"
 
 enum {
     JSON_DEPTH_MAX = 64,
@@ -109,9 +110,9 @@ static void parse_object(struct http_request *r)
     const struct span text = byte_order_mark_skip(buf_span(&r->body));
     // Of a field that occurs twice only the last would count, and an option may narrow what the route does.
     const bool has_options = r->route->inputs && strstr(r->route->inputs, "--");
-    const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | (has_options ? JSON_REJECT_DUPLICATES : 0);
+    const size_t flags = JSON_DECODE_ANY | (has_options ? JSON_REJECT_DUPLICATES : 0);
     json_error_t error;
-    r->json = text.len == 0 ? json_object() : json_loadb((const char *)text.ptr, text.len, flags, &error);
+    r->json = text.len == 0 ? json_object() : json_parse(text, flags, &error);
     if (!r->json) {
         struct buf why = {0};
         document_explain(&error, &why);

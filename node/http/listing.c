@@ -63,6 +63,11 @@ static bool has_stats_disabled(const struct http_request *r)
     return http_query_is_true(r, "disable_stats") && !http_query(r, "columns");
 }
 
+static bool is_rate(const char *key, json_t *value)
+{
+    return (strstr(key, "_details") && json_object_get(value, "rate")) || strcmp(key, "message_stats") == 0;
+}
+
 // `objects` is an array, or one object. Other nested objects may be a user's own, and stay whole.
 static void remove_rates(json_t *objects)
 {
@@ -74,8 +79,7 @@ static void remove_rates(json_t *objects)
     void *next;
     json_object_foreach_safe(objects, next, key, value)
     {
-        const bool is_rate = strstr(key, "_details") && json_object_get(value, "rate");
-        if (is_rate || strcmp(key, "message_stats") == 0) {
+        if (is_rate(key, value)) {
             json_object_del(objects, key);
         } else if (mgmt_has_word("queue_totals churn_rates", key)) {
             remove_rates(value);
@@ -174,17 +178,72 @@ static json_t *conditions_of(const struct http_request *r, const char *where)
     return conditions;
 }
 
-static bool is_kept(json_t *object, json_t *conditions)
+// Reads the rows of an answer that meet a route's conditions.
+struct row_reader {
+    json_t *columns, *rows;  // Borrowed.
+    json_t *conditions;
+    bool *is_nullable;  // For each column.
+    size_t next;
+};
+
+static struct row_reader row_reader_of(const struct http_request *r, json_t *answer, const char *where)
 {
-    const char *column;
+    struct row_reader reader = {.columns = json_object_get(answer, "columns"),
+                                .rows = json_object_get(answer, "rows"),
+                                .conditions = conditions_of(r, where)};
+    reader.is_nullable = mem_alloc(json_array_size(reader.columns) * sizeof(bool));
+    for (size_t k = 0; k < json_array_size(reader.columns); k++) {
+        reader.is_nullable[k] = mgmt_has_word(nullable, json_string_value(json_array_get(reader.columns, k)));
+    }
+    return reader;
+}
+
+static void row_reader_deinit(struct row_reader *reader)
+{
+    json_decref(reader->conditions);
+    free(reader->is_nullable);
+}
+
+// Returns NULL if the API leaves the cell out.
+static json_t *shown_cell(const struct row_reader *reader, json_t *row, size_t column)
+{
+    json_t *value = json_array_get(row, column);
+    return json_is_null(value) && !reader->is_nullable[column] ? NULL : value;
+}
+
+// The path is a column, and may go on into its value, as in "queue.name".
+static json_t *field_of_row(const struct row_reader *reader, json_t *row, const char *path)
+{
+    const size_t len = strcspn(path, ".");
+    for (size_t k = 0; k < json_array_size(reader->columns); k++) {
+        if (span_equal(json_bytes(json_array_get(reader->columns, k)), span_of(path, len))) {
+            json_t *cell = json_array_get(row, k);
+            return path[len] == '.' ? json_field_at(cell, span_str(path + len + 1)) : cell;
+        }
+    }
+    return NULL;
+}
+
+static bool is_kept(const struct row_reader *reader, json_t *row)
+{
+    const char *path;
     json_t *wanted;
-    json_object_foreach(conditions, column, wanted)
+    json_object_foreach(reader->conditions, path, wanted)
     {
-        if (!json_equal(json_field_at(object, span_str(column)), wanted)) {
+        if (!json_equal(field_of_row(reader, row, path), wanted)) {
             return false;
         }
     }
     return true;
+}
+
+static json_t *next_row(struct row_reader *reader)
+{
+    json_t *row;
+    do {
+        row = json_array_get(reader->rows, reader->next++);
+    } while (row && !is_kept(reader, row));
+    return row;
 }
 
 void listing_note_missing(struct http_request *r, json_t *answer)
@@ -204,24 +263,57 @@ void listing_note_missing(struct http_request *r, json_t *answer)
 json_t *listing_objects(struct http_request *r, json_t *answer, const char *where)
 {
     listing_note_missing(r, answer);
-    json_t *columns = json_object_get(answer, "columns"), *rows = json_object_get(answer, "rows");
-    json_t *objects = json_array(), *conditions = conditions_of(r, where);
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        json_t *object = json_object(), *row = json_array_get(rows, i);
-        for (size_t k = 0; k < json_array_size(columns); k++) {
-            const char *column = json_string_value(json_array_get(columns, k));
-            json_t *value = json_array_get(row, k);
-            if (!json_is_null(value) || mgmt_has_word(nullable, column)) {
-                json_object_set(object, column, value);
+    struct row_reader reader = row_reader_of(r, answer, where);
+    json_t *objects = json_array();
+    for (json_t *row; (row = next_row(&reader)) != NULL;) {
+        json_t *object = json_object();
+        for (size_t k = 0; k < json_array_size(reader.columns); k++) {
+            json_t *value = shown_cell(&reader, row, k);
+            if (value) {
+                json_object_set_nocheck(object, json_string_value(json_array_get(reader.columns, k)), value);
             }
         }
-        if (is_kept(object, conditions)) {
-            json_array_append(objects, object);
-        }
-        json_decref(object);
+        json_array_append_new(objects, object);
     }
-    json_decref(conditions);
+    row_reader_deinit(&reader);
     return objects;
+}
+
+// Appends the text of listing_objects, and returns their number. Making the objects would cost most of a
+// large listing's time.
+static size_t write_objects(struct http_request *r, json_t *answer, struct buf *out)
+{
+    listing_note_missing(r, answer);
+    struct row_reader reader = row_reader_of(r, answer, r->route->where);
+    const size_t columns_count = json_array_size(reader.columns);
+    const bool has_rates = !has_stats_disabled(r);
+    struct buf *keys = mem_zalloc(columns_count * sizeof(*keys));
+    for (size_t k = 0; k < columns_count; k++) {
+        json_append(&keys[k], json_array_get(reader.columns, k));
+        buf_u8(&keys[k], ':');
+    }
+    size_t count = 0;
+    buf_u8(out, '[');
+    for (json_t *row; (row = next_row(&reader)) != NULL; count++) {
+        buf_span_bytes(out, span_str(count > 0 ? ",{" : "{"));
+        const size_t start = out->len;
+        for (size_t k = 0; k < columns_count; k++) {
+            json_t *value = shown_cell(&reader, row, k);
+            if (value && (has_rates || !is_rate(json_string_value(json_array_get(reader.columns, k)), value))) {
+                buf_bytes(out, ",", out->len > start);
+                buf_span_bytes(out, buf_span(&keys[k]));
+                json_append(out, value);
+            }
+        }
+        buf_u8(out, '}');
+    }
+    buf_u8(out, ']');
+    for (size_t k = 0; k < columns_count; k++) {
+        buf_deinit(&keys[k]);
+    }
+    free(keys);
+    row_reader_deinit(&reader);
+    return count;
 }
 
 static json_t *split(const char *words)
@@ -272,19 +364,47 @@ static bool copy_number(const struct http_request *r, const char *name, json_t *
     return true;
 }
 
-static void respond_page(struct http_request *r, json_t *answer, json_t *items)
+// Gives what a page has besides its items, or NULL if the request is not paged.
+static json_t *page_of(const struct http_request *r, json_t *answer, size_t count)
 {
+    if (!json_object_get(r->kept, "page")) {
+        return NULL;
+    }
     const json_int_t filtered = number_or(answer, "filtered_count", 0);
     const json_int_t size = number_or(r->kept, "page_size", 0);
-    const size_t count = json_array_size(items);
-    json_t *page = json_pack("{s:O, s:I, s:I, s:O, s:I, s:I, s:o}", "total_count",
-                             json_object_get(answer, "total_count"), "filtered_count", filtered, "item_count",
-                             (json_int_t)count, "page", json_object_get(r->kept, "page"), "page_size", size,
-                             "page_count", (filtered + size - 1) / size, "items", items);
-    if (json_object_get(answer, "missing_nodes")) {
-        json_object_set(page, "missing_nodes", json_object_get(answer, "missing_nodes"));
+    return json_pack("{s:O, s:I, s:I, s:O, s:I, s:I, s:O*}", "total_count",
+                     json_object_get(answer, "total_count"), "filtered_count", filtered, "item_count",
+                     (json_int_t)count, "page", json_object_get(r->kept, "page"), "page_size", size,
+                     "page_count", (filtered + size - 1) / size, "missing_nodes",
+                     json_object_get(answer, "missing_nodes"));
+}
+
+static void respond_with_objects(struct http_request *r, json_t *answer)
+{
+    json_t *items = fields_objects(r->route->fields, listing_objects(r, answer, r->route->where));
+    json_t *page = page_of(r, answer, json_array_size(items));
+    if (page) {
+        json_object_set_new(page, "items", items);
     }
-    respond_with_samples(r, page, items);
+    respond_with_samples(r, page ? page : items, items);
+}
+
+static void respond_with_rows(struct http_request *r, json_t *answer)
+{
+    struct buf body = {0};
+    json_t *page = page_of(r, answer, write_objects(r, answer, &body));
+    if (page) {
+        struct buf items = body;
+        buf_init(&body);
+        json_append(&body, page);
+        body.len--;  // The closing brace.
+        buf_span_bytes(&body, span_str(",\"items\":"));
+        buf_span_bytes(&body, buf_span(&items));
+        buf_u8(&body, '}');
+        buf_deinit(&items);
+        json_decref(page);
+    }
+    http_respond(r, 200, "application/json", &body);
 }
 
 static void on_list(struct http_request *r, json_t *answer)
@@ -292,12 +412,8 @@ static void on_list(struct http_request *r, json_t *answer)
     if (answer_code(answer) == ERROR_CODE_PAGE_OUT_OF_RANGE) {
         http_fail_as(r, 400, "page_out_of_range", "Page out of range");
     } else if (!http_fail_with(r, answer)) {
-        json_t *items = fields_objects(r->route->fields, listing_objects(r, answer, r->route->where));
-        if (json_object_get(r->kept, "page")) {
-            respond_page(r, answer, items);
-        } else {
-            listing_respond(r, items);
-        }
+        const bool is_reshaped = r->route->fields || http_query(r, "columns") || samples_are_wanted(r);
+        (is_reshaped ? respond_with_objects : respond_with_rows)(r, answer);
     }
 }
 

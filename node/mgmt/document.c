@@ -2,20 +2,13 @@
 #include "node/mgmt/document.h"
 #include "node/base/byte_order_mark.h"
 #include "node/mgmt/json.h"
+#include "node/mgmt/json_literal.h"
+#include "node/mgmt/json_parse.h"
 
 // What jansson 2.14 allocates on a 64-bit machine, with the allocator's overhead. A value's cost includes its
 // place in an array, and a key's the growth of its hash table.
 enum { OBJECT_BYTES = 240, ARRAY_BYTES = 144, STRING_BYTES = 96, SCALAR_BYTES = 48, KEY_BYTES = 72 };
 enum { DEFINITIONS_PERCENT = 60 };  // Of the watermark.
-
-// Returns the position of the closing quote, or the end of the text.
-static size_t skip_string(struct span text, size_t at)
-{
-    while (at < text.len && text.ptr[at] != '"') {
-        at += text.ptr[at] == '\\' ? 2 : 1;
-    }
-    return at < text.len ? at : text.len;
-}
 
 struct document_size document_measure(struct span text)
 {
@@ -37,7 +30,7 @@ struct document_size document_measure(struct span text)
         }
         if (c == '"') {
             const size_t start = at;
-            at = skip_string(text, at + 1);
+            at = json_literal_end(text, at + 1);
             size.memory_bytes += STRING_BYTES - SCALAR_BYTES + (at - start);
         } else if (c == ':' && is_after_string) {
             size.values--;
@@ -90,8 +83,7 @@ json_t *document_parse(struct span text, struct buf *why)
         return NULL;
     }
     json_error_t error;
-    json_t *document =
-        json_loadb((const char *)text.ptr, text.len, JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL, &error);
+    json_t *document = json_parse(text, JSON_REJECT_DUPLICATES, &error);
     if (!document) {
         buf_printf(why, "not valid JSON at line %d, column %d: ", error.line, error.column);
         document_explain(&error, why);

@@ -2,7 +2,9 @@
 #include "node/mgmt/json.h"
 #include "node/base/base64.h"
 #include "node/base/mem.h"
+#include "node/base/utf8.h"
 #include "node/mgmt/fields.h"
+#include "node/mgmt/json_literal.h"
 #include "proto/amqp09/table.h"
 #include <math.h>
 #include <stdio.h>
@@ -20,11 +22,10 @@ json_t *json_base64(struct span s)
 
 json_t *json_span(struct span s)
 {
-    json_t *text = json_stringn((const char *)(s.ptr ? s.ptr : (const uint8_t *)""), s.len);
-    if (text) {
-        return text;
+    if (!utf8_is_valid(s)) {
+        return json_base64(s);
     }
-    return json_base64(s);
+    return json_stringn_nocheck(s.ptr ? (const char *)s.ptr : "", s.len);
 }
 
 struct span json_bytes(const json_t *string)
@@ -198,11 +199,7 @@ json_t *json_table_shown(struct span table)
 // A control character becomes six bytes.
 uint64_t json_text_memory(struct span text)
 {
-    uint64_t bytes = text.len;
-    for (size_t i = 0; i < text.len; i++) {
-        bytes += text.ptr[i] < ' ' ? 5 : 0;
-    }
-    return bytes;
+    return text.len + 5 * (uint64_t)json_literal_count_controls(text);
 }
 
 static uint64_t items_memory(struct table_reader reader, bool has_keys)
@@ -231,51 +228,6 @@ uint64_t json_table_memory(struct span table)
 bool json_table_is_too_large(struct span table)
 {
     return json_table_memory(table) > JSON_TABLE_MEMORY_MAX;
-}
-
-struct dump {
-    struct buf *out;
-    bool is_in_string;
-};
-
-// jansson prints a real with 17 digits, which gives 0.10000000000000001. This takes fewer where they name the
-// same double.
-static void put_real(struct buf *out, const char *text, size_t len)
-{
-    char exact[40], shorter[40];
-    snprintf(exact, sizeof(exact), "%.*s", (int)len, text);
-    const double value = strtod(exact, NULL);
-    for (int digits = 15; digits < 17; digits++) {
-        snprintf(shorter, sizeof(shorter), "%.*g", digits, value);
-        if (strtod(shorter, NULL) == value && strpbrk(shorter, ".e")) {
-            buf_span_bytes(out, span_str(shorter));
-            return;
-        }
-    }
-    buf_bytes(out, text, len);
-}
-
-// jansson hands over each number, and each quotation mark around a string, as a chunk of its own.
-static int append_chunk(const char *text, size_t len, void *ctx)
-{
-    struct dump *d = ctx;
-    d->is_in_string ^= len == 1 && text[0] == '"';
-    if (!d->is_in_string && len > 16 && memchr(text, '.', len)) {
-        put_real(d->out, text, len);
-    } else {
-        buf_bytes(d->out, text, len);
-    }
-    return 0;
-}
-
-void json_append(struct buf *out, const json_t *value)
-{
-    json_dump_callback(value, append_chunk, &(struct dump){.out = out}, JSON_COMPACT | JSON_ENCODE_ANY);
-}
-
-void json_append_indented(struct buf *out, const json_t *value)
-{
-    json_dump_callback(value, append_chunk, &(struct dump){.out = out}, JSON_INDENT(2));
 }
 
 void json_attach(json_t *object, struct span bytes)

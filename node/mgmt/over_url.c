@@ -2,6 +2,7 @@
 #include "node/mgmt/over_url.h"
 #include "node/base/escape.h"
 #include "node/mgmt/json.h"
+#include "node/mgmt/json_parse.h"
 #include "node/mgmt/mgmt.h"
 #include "node/mgmt/parse.h"
 
@@ -113,8 +114,7 @@ struct span over_url_line(struct span body)
 json_t *over_url_decode(struct span body)
 {
     const struct span line = over_url_line(body);
-    json_t *object =
-        json_loadb((const char *)line.ptr, line.len, JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES, NULL);
+    json_t *object = json_parse(line, JSON_REJECT_DUPLICATES, NULL);
     if (!json_is_object(object) || json_announced_bytes(object) != body.len - line.len) {
         json_decref(object);
         return NULL;

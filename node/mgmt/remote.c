@@ -13,6 +13,7 @@
 #include "node/mgmt/free_memory.h"
 #include "node/mgmt/hand_over.h"
 #include "node/mgmt/internal.h"
+#include "node/mgmt/json_parse.h"
 #include "node/mgmt/remote_out.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
@@ -77,7 +78,7 @@ static bool can_parse(const struct mgmt *c, struct span text, struct buf *why)
 static json_t *parse(struct span text)
 {
     const size_t line = line_length(text);
-    json_t *object = json_loadb((const char *)text.ptr, line, JSON_ALLOW_NUL, NULL);
+    json_t *object = json_parse(span_of(text.ptr, line), 0, NULL);
     if (line < text.len) {
         json_attach(object, span_of(text.ptr + line, text.len - line));
     }

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/properties.h"
-#include "node/base/base64.h"
 #include "node/base/minmax.h"
 #include "node/base/utf8.h"
 #include "node/message/message_amqp10.h"
@@ -143,15 +142,11 @@ uint64_t payload_shown_length(struct span body, uint64_t bytes_max)
 void payload_to_json(json_t *object, struct span body, uint64_t bytes_max, bool is_base64)
 {
     const struct span shown = span_of(body.ptr, body.len < bytes_max ? body.len : (size_t)bytes_max);
-    json_t *text = is_base64 ? NULL : json_stringn(shown.len ? (const char *)shown.ptr : "", shown.len);
-    json_object_set_new(object, "payload_encoding", json_string(text ? "string" : "base64"));
-    if (!text) {
-        struct buf encoded = {0};
-        base64_encode(shown, &encoded);
-        text = json_stringn((const char *)encoded.ptr, encoded.len);
-        buf_deinit(&encoded);
-    }
-    json_object_set_new(object, "payload", text);
+    const bool is_text = !is_base64 && utf8_is_valid(shown);
+    json_object_set_new(object, "payload_encoding", json_string(is_text ? "string" : "base64"));
+    json_object_set_new(object, "payload",
+                        is_text ? json_stringn_nocheck(shown.len ? (const char *)shown.ptr : "", shown.len)
+                                : json_base64(shown));
 }
 
 void payload_text_to_json(json_t *object, struct span raw, struct span body, uint64_t bytes_max)

@@ -7,6 +7,7 @@
 #include "node/base/retry.h"
 #include "node/config/cluster_tls.h"
 #include "node/mgmt/json.h"
+#include "node/mgmt/json_parse.h"
 #include "node/net/tls_secret.h"
 #include "node/tools/ctl/socket_path.h"
 #include <errno.h>
@@ -326,7 +327,7 @@ static enum rc receive_object(struct client *c, uint64_t deadline_ms, json_t **o
         TRY(receive_more(c, deadline_ms));
     }
     const size_t n = (size_t)(end - c->in.ptr);
-    *out = json_loadb((const char *)c->in.ptr, n, JSON_ALLOW_NUL, NULL);
+    *out = json_parse(span_of(c->in.ptr, n), 0, NULL);
     const size_t attached = json_announced_bytes(*out);
     enum rc rc = *out && attached <= ATTACHMENT_BYTES_MAX ? RC_OK : RC_MALFORMED;
     buf_reserve(&c->in, rc == RC_OK ? attached + READ_BYTES : 0);

@@ -17,6 +17,7 @@
 #include "node/base/retry.h"
 #include "node/base/thread.h"
 #include "node/mgmt/free_memory.h"
+#include "node/mgmt/json_parse.h"
 #include "node/tools/ctl/socket_path.h"
 #include "node/mgmt/hand_over.h"
 #include "node/mgmt/json.h"
@@ -238,7 +239,7 @@ static enum rc read_line(struct client *c)
     if (!free_memory_can_parse(c->socket->config.mgmt, span_of(c->in.ptr, n), &why)) {
         return refuse(c, &why);
     }
-    c->parsed = json_loadb((const char *)c->in.ptr, n, JSON_ALLOW_NUL, NULL);
+    c->parsed = json_parse(span_of(c->in.ptr, n), 0, NULL);
     buf_consume(&c->in, n + 1);
     if (n > LINE_STEP_BYTES) {
         buf_fit(&c->in);
