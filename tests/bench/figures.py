@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import compare
+import interfaces
 from clusters import RabbitNodes
 from compare import cell, times_as_fast, two_digits
 from loads import LOADS, STREAM, Broker, Load, Meter
@@ -64,6 +65,7 @@ class Figures:
     idle_mib: list[float]
     fast: dict[str, Row] = field(default_factory=dict)  # By the key of the load.
     slow: dict[str, Row] = field(default_factory=dict)
+    timings: list[interfaces.Timing] = field(default_factory=list)
 
 
 # ---- measuring ----
@@ -167,13 +169,15 @@ def sections(f: Figures) -> dict[str, str]:
                 for key, row in f.fast.items() if row.load.pattern]
     idle = "An idle and empty node has {:.0f} MiB resident, and one of RabbitMQ {:.0f} MiB."
     return {"headlines": headlines(f), "machine": machine(f), "idle": idle.format(*f.idle_mib),
+            "interfaces": interfaces.table(f.timings),
             "fast": table(["Load", "Flags"], columns, fast), "slow": table(["Load"], columns, slow),
             "patterns": table(["Pattern"], [*columns, "Warren, slow disk", "RabbitMQ", "Ratio"], patterns)}
 
 
 def rewrite(page: str, parts: dict[str, str]) -> str:
     marked = r"(<!-- Measured by `make figures`: (\w+) -->).*?(<!-- End of the measured part -->)"
-    return re.sub(marked, lambda m: f"{m[1]}\n\n{parts[m[2]]}\n\n{m[3]}", page, flags=re.S)
+    return re.sub(marked, lambda m: f"{m[1]}\n\n{parts[m[2]]}\n\n{m[3]}" if m[2] in parts else m[0], page,
+                  flags=re.S)
 
 
 def write(f: Figures, top: Path) -> None:
@@ -188,13 +192,20 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=int, default=3, help="of each run")
     parser.add_argument("--only", type=compare.choose_loads, help="print these loads, and write nothing")
+    parser.add_argument("--interfaces", action="store_true", help="write only the table of interfaces.py")
     args = parser.parse_args()
     if args.seconds < 1:
         parser.error("--seconds must be at least 1")
+    if args.interfaces:
+        parts = {"interfaces": interfaces.table(interfaces.measure([]))}
+        page = TOP / "docs/internals/performance.md"
+        page.write_text(rewrite(page.read_text(), parts))
+        return
     figures = measure(args.only or LOADS, args.seconds)
     if args.only:
         print(*sections(figures).values(), sep="\n\n")
     else:
+        figures.timings = interfaces.measure([])
         write(figures, TOP)
         print("Check that the text around the tables still holds, above all \"Where the lead is smallest\".")
 

@@ -8,6 +8,7 @@ from warren import top
 
 sys.path.insert(0, str(Path(top, "tests/bench")))
 import figures  # noqa: E402
+import interfaces  # noqa: E402
 
 PAGES = ("README.md", "docs/internals/performance.md")
 
@@ -26,3 +27,13 @@ def test_every_part_is_written_once_and_nothing_else_changes(tmp_path):
     assert "| Quorum queue, pipelined confirms | 120,000/s | 1,000/s | 120 | 120 |" in after
     marked = re.compile(r"<!-- Measured by .*?<!-- End of the measured part -->", re.S)
     assert marked.sub("", before) == marked.sub("", after)
+
+
+def test_a_feature_is_shown_with_its_worst_variant():
+    timings = [interfaces.Timing("Shared", "slow in both", "HTTP", 50, 500),
+               interfaces.Timing("Shared", "lowest ratio", "HTTP", 2, 3),
+               interfaces.Timing("Shared", "not in RabbitMQ", "URL", 90),
+               interfaces.Timing("Own", "small", "HTTP", 1),
+               interfaces.Timing("Own", "large", "HTTP", 7)]
+    assert interfaces.table(timings).splitlines()[2:] == [
+        "| Shared | lowest ratio | HTTP | 2 ms | 3 ms | 1.5 |", "| Own | large | HTTP | 7 ms |  |  |"]
