@@ -9,6 +9,7 @@ static const struct queue_session_head *head_of(const struct queue_session *s)
     return (const struct queue_session_head *)(const void *)s;
 }
 
+// `cb` is borrowed until the session has ended, which can be long after it is closed.
 struct queue_session *queue_session_open(struct queue_service *q, const struct queue_target *t,
                                          const struct queue_callbacks *cb, void *ctx)
 {

@@ -29,14 +29,14 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
     assert(t->members_count > 0 && t->members_count <= LIMIT_VOTERS);
     struct queue_session *s = queue_spare_take(q, t->group);
     if (s) {
-        s->cb = *cb;
+        s->cb = cb;
         s->head = (struct queue_session_head){.ops = &session_ops, .ctx = ctx};
         queue_target_copy(&s->link->target, t);
         return s;
     }
     s = mem_zalloc(sizeof(*s));
     s->service = q;
-    s->cb = *cb;
+    s->cb = cb;
     s->head = (struct queue_session_head){.ops = &session_ops, .ctx = ctx};
     s->id = (struct queue_session_id){.incarnation = q->config.incarnation,
                                       .counter = new_counter(q),
@@ -48,7 +48,6 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
     list_init(&s->queries);
     list_init(&s->waits);
     list_init(&s->due_consumers);
-    queue_inbox_init(s);
     list_init(&s->dirty);
     list_init(&s->spare_of_link);
     list_init(&s->spare_of_service);
@@ -115,6 +114,7 @@ void queue_session_destroy(struct queue_session *s)
     }
     map_remove(&s->service->sessions, s->id.counter);
     queue_inbox_reset(s);
+    free(s->inbox);
     budget_leave(&s->waiter);
     queue_spare_forget(s);
     queue_forecast_end(s);

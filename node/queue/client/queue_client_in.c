@@ -48,15 +48,15 @@ void queue_client_publishes_applied(struct queue_session *s, uint64_t through, c
     }
     uint32_t n = (uint32_t)(list.len / sizeof(uint64_t));
     s->service->metrics.rejected += n;
-    if (!s->is_closing && s->cb.settled) {
-        s->cb.settled(s->head.ctx, s, through - s->publish_base, (const uint64_t *)(const void *)list.ptr, n);
+    if (!s->is_closing && s->cb->settled) {
+        s->cb->settled(s->head.ctx, s, through - s->publish_base, (const uint64_t *)(const void *)list.ptr, n);
     }
     buf_deinit(&list);
     const uint64_t window = queue_session_charge(s, s->service->config.budget);
     if (s->is_full && s->charged <= window - window / 4) {
         s->is_full = false;
-        if (!s->is_closing && s->cb.writable) {
-            s->cb.writable(s->head.ctx, s);
+        if (!s->is_closing && s->cb->writable) {
+            s->cb->writable(s->head.ctx, s);
         }
     }
     if (s->is_closing || !list_is_empty(&s->queries)) {
@@ -83,8 +83,8 @@ static void cancel_done(struct queue_session *s, uint32_t id)
     } else {
         queue_client_consumer_free(c);
     }
-    if (!s->is_closing && !is_withdrawn && s->cb.cancel_done) {
-        s->cb.cancel_done(s->head.ctx, s, id);
+    if (!s->is_closing && !is_withdrawn && s->cb->cancel_done) {
+        s->cb->cancel_done(s->head.ctx, s, id);
     }
 }
 
@@ -107,8 +107,8 @@ static void consume_done(struct queue_session *s, uint32_t id)
     if (!c->is_ready) {
         withdraw(s, c);  // Which also lets the queue forget the refusal.
     }
-    if (!s->is_closing && s->cb.consume_done) {
-        s->cb.consume_done(s->head.ctx, s, id, c->refusal);
+    if (!s->is_closing && s->cb->consume_done) {
+        s->cb->consume_done(s->head.ctx, s, id, c->refusal);
     }
 }
 
@@ -145,8 +145,8 @@ void queue_client_timed_out(struct queue_session *s, uint32_t attach, const stru
     } else {
         queue_settles_add_logged(s, w->consumer, 1, through, QUEUE_OVERDUE);
     }
-    if (is_news && s->cb.consumer_timed_out) {
-        s->cb.consumer_timed_out(s->head.ctx, s, w->consumer, w->timeout_ms);
+    if (is_news && s->cb->consumer_timed_out) {
+        s->cb->consumer_timed_out(s->head.ctx, s, w->consumer, w->timeout_ms);
     }
 }
 
@@ -279,12 +279,12 @@ void queue_client_tell_ended(struct queue_session *s, bool is_deleted)
     uint32_t pos = 0;
     struct queue_client_consumer *c;
     while (!s->is_closing && (c = map_next(&s->consumers, &pos, NULL, NULL)) != NULL) {
-        if (c->id != 0 && !c->is_withdrawn && s->cb.consumer_lost) {
-            s->cb.consumer_lost(s->head.ctx, s, c->id);
+        if (c->id != 0 && !c->is_withdrawn && s->cb->consumer_lost) {
+            s->cb->consumer_lost(s->head.ctx, s, c->id);
         }
     }
-    if (!s->is_closing && s->cb.ended) {
-        s->cb.ended(s->head.ctx, s, is_deleted);
+    if (!s->is_closing && s->cb->ended) {
+        s->cb->ended(s->head.ctx, s, is_deleted);
     }
 }
 
@@ -292,9 +292,9 @@ static void refuse_new_consumers(struct queue_session *s)
 {
     uint32_t pos = 0;
     for (struct queue_client_consumer *c; !s->is_closing && (c = map_next(&s->consumers, &pos, NULL, NULL));) {
-        if (c->id != 0 && !c->is_ready && !c->is_withdrawn && s->cb.consume_done) {
+        if (c->id != 0 && !c->is_ready && !c->is_withdrawn && s->cb->consume_done) {
             c->is_withdrawn = true;
-            s->cb.consume_done(s->head.ctx, s, c->id, RC_NOT_FOUND);
+            s->cb->consume_done(s->head.ctx, s, c->id, RC_NOT_FOUND);
         }
     }
 }
@@ -347,14 +347,14 @@ static void query_done(struct queue_session *s, struct queue_query *y, enum rc r
     list_remove(&y->link);
     free(y);
     if (done.kind == QUEUE_COMMAND_PURGE) {
-        if (!s->is_closing && s->cb.purge_done) {
-            s->cb.purge_done(s->head.ctx, s, done.token, done.number);
+        if (!s->is_closing && s->cb->purge_done) {
+            s->cb->purge_done(s->head.ctx, s, done.token, done.number);
         }
     } else {
         s->service->metrics.gets++;
         s->has_got_message = m != NULL;
-        if (!s->is_closing && s->cb.get_done) {
-            s->cb.get_done(s->head.ctx, s, done.token, rc, m, done.ready);
+        if (!s->is_closing && s->cb->get_done) {
+            s->cb->get_done(s->head.ctx, s, done.token, rc, m, done.ready);
         }
     }
     if (!list_is_empty(&s->queries)) {
@@ -491,7 +491,7 @@ bool queue_client_awaits(struct queue_session *s, struct queue_client_consumer *
     if (c->withheld_seq != 0) {
         return false;
     }
-    if (consumer != 0 && !c->is_no_ack && s->cb.admits && !s->cb.admits(s->head.ctx, s, consumer)) {
+    if (consumer != 0 && !c->is_no_ack && s->cb->admits && !s->cb->admits(s->head.ctx, s, consumer)) {
         queue_credit_withhold(s, c);
         return false;
     }
@@ -522,8 +522,8 @@ bool queue_client_awaits(struct queue_session *s, struct queue_client_consumer *
 // be read this time either, and one stop would then run a job three times.
 static void mute_if_leaving(struct queue_session *s, struct queue_client_consumer *c, const struct queue_message *m)
 {
-    if (m->acquired_count > 0 && m->number > c->last && c->id != 0 && !c->is_no_ack && s->cb.is_leaving &&
-        s->cb.is_leaving(s->head.ctx, s)) {
+    if (m->acquired_count > 0 && m->number > c->last && c->id != 0 && !c->is_no_ack && s->cb->is_leaving &&
+        s->cb->is_leaving(s->head.ctx, s)) {
         c->is_muted = true;
     }
 }
@@ -542,7 +542,7 @@ void queue_client_pass_on(struct queue_session *s, struct queue_client_consumer 
 {
     const uint32_t consumer = c->id;
     c->resumed_at = 0;
-    s->inbox.served = ++s->service->metrics.delivered;
+    s->inbox->served = ++s->service->metrics.delivered;
     s->service->metrics.redelivered += m->acquired_count > 0;
     if (consumer == 0) {
         got(s, c, m);
@@ -559,7 +559,7 @@ void queue_client_pass_on(struct queue_session *s, struct queue_client_consumer 
     c->held += c->prefetch > 0;
     c->allowed -= c->is_counted;
     size_push(c, (uint32_t)m->body.len);
-    s->cb.deliver(s->head.ctx, s, consumer, &shown);
+    s->cb->deliver(s->head.ctx, s, consumer, &shown);
     if (c->is_no_ack) {
         acknowledge_sent(s, c, shown.number);
     }

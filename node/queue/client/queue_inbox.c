@@ -37,26 +37,41 @@ static uint64_t free_bytes(const struct queue_service *q)
     return budget_window(q->config.budget, BUDGET_OUTPUT, UINT64_MAX);
 }
 
+// A worker can have thousands of sessions that only publish, and those need no inbox.
+static void make_inbox(struct queue_session *s)
+{
+    if (s->inbox) {
+        return;
+    }
+    s->inbox = mem_zalloc(sizeof(*s->inbox));
+    s->inbox->session = s;
+    list_init(&s->inbox->in_sender);
+    list_init(&s->inbox->resumed);
+    list_init(&s->inbox->deferring);
+    list_init(&s->inbox->consumers);
+}
+
 static struct queue_sender *sender_of(struct queue_session *s)
 {
-    if (!s->inbox.sender) {
-        s->inbox.sender = queue_grants_sender(&s->service->grants, s->place.lane);
+    make_inbox(s);
+    if (!s->inbox->sender) {
+        s->inbox->sender = queue_grants_sender(&s->service->grants, s->place.lane);
     }
-    return s->inbox.sender;
+    return s->inbox->sender;
 }
 
 static void mark_sender(struct queue_session *s)
 {
     s->service->wants_turn = true;
-    if (list_is_empty(&s->inbox.sender->due)) {
-        list_add_tail(&s->service->grants.due, &s->inbox.sender->due);
+    if (list_is_empty(&s->inbox->sender->due)) {
+        list_add_tail(&s->service->grants.due, &s->inbox->sender->due);
     }
 }
 
 static void await_resume(struct queue_client_consumer *c)
 {
     if (list_is_empty(&c->inbox.in_session)) {
-        list_add_tail(&c->inbox.session->inbox.consumers, &c->inbox.in_session);
+        list_add_tail(&c->inbox.session->inbox->consumers, &c->inbox.in_session);
     }
 }
 
@@ -65,10 +80,10 @@ static void await_resume(struct queue_client_consumer *c)
 void queue_inbox_read(struct queue_session *s, enum queue_credit credit, uint64_t bytes)
 {
     struct queue_sender *from = sender_of(s);
-    s->inbox.read_bytes[credit] += bytes;
+    s->inbox->read_bytes[credit] += bytes;
     from->read_bytes += bytes;
-    if (list_is_empty(&s->inbox.in_sender)) {
-        list_add_tail(&from->sessions, &s->inbox.in_sender);
+    if (list_is_empty(&s->inbox->in_sender)) {
+        list_add_tail(&from->sessions, &s->inbox->in_sender);
     }
     if (from->read_bytes >= QUEUE_GRANT_BYTES) {
         mark_sender(s);
@@ -86,10 +101,10 @@ static void send_grants(struct queue_sender *from)
 {
     from->read_bytes = 0;
     for (struct list *item; (item = list_pop(&from->sessions));) {
-        struct queue_session *s = list_entry(item, struct queue_session, inbox.in_sender);
+        struct queue_session *s = list_entry(item, struct queue_session_inbox, in_sender)->session;
         struct queue_grant_wire w = {.free_bytes = free_bytes(s->service)};
-        memcpy(w.read_bytes, s->inbox.read_bytes, sizeof(w.read_bytes));
-        memset(s->inbox.read_bytes, 0, sizeof(s->inbox.read_bytes));
+        memcpy(w.read_bytes, s->inbox->read_bytes, sizeof(w.read_bytes));
+        memset(s->inbox->read_bytes, 0, sizeof(s->inbox->read_bytes));
         if (s->is_pause_dirty && s->state == SESSION_ATTACHED) {
             queue_session_send_pause(s);
         }
@@ -104,8 +119,8 @@ static void end_offer(struct queue_client_consumer *c)
     struct queue_consumer_inbox *in = &c->inbox;
     if (in->offer == OFFER_ACCEPTED) {
         budget_end_grant(budget_of(c), in->offer_bytes);
-        if (in->session->inbox.sender) {
-            in->session->inbox.sender->accepted_bytes -= in->offer_bytes;
+        if (in->session->inbox->sender) {
+            in->session->inbox->sender->accepted_bytes -= in->offer_bytes;
             mark_sender(in->session);
         }
     }
@@ -133,7 +148,7 @@ static void answer_offer(struct queue_client_consumer *c)
         await_resume(c);
         return;
     }
-    s->inbox.sender->accepted_bytes += c->inbox.offer_bytes;
+    s->inbox->sender->accepted_bytes += c->inbox.offer_bytes;
     const struct queue_offer_wire w = {.number = c->inbox.offer_number, .consumer = c->id};
     send_item(s, QUEUE_ITEM_ACCEPT, &w, sizeof(w));
 }
@@ -209,9 +224,9 @@ static void keep(struct queue_client_consumer *c, uint64_t before, const struct 
     list_add_tail(&c->inbox.deliveries, &k->link);
     await_resume(c);
     struct queue_session *s = c->inbox.session;
-    s->inbox.kept_bytes += k->charged;
-    if (queue_inbox_defers(s) && list_is_empty(&s->inbox.deferring)) {
-        list_add_tail(&s->service->grants.deferring, &s->inbox.deferring);
+    s->inbox->kept_bytes += k->charged;
+    if (queue_inbox_defers(s) && list_is_empty(&s->inbox->deferring)) {
+        list_add_tail(&s->service->grants.deferring, &s->inbox->deferring);
     }
 }
 
@@ -265,9 +280,9 @@ static uint64_t pass_on_oldest(struct queue_session *s, struct queue_client_cons
 
 static void pass_on_kept(struct queue_session *s)
 {
-    while (!s->is_paused && !list_is_empty(&s->inbox.consumers)) {
+    while (!s->is_paused && !list_is_empty(&s->inbox->consumers)) {
         struct queue_client_consumer *c =
-            list_entry(list_pop(&s->inbox.consumers), struct queue_client_consumer, inbox.in_session);
+            list_entry(list_pop(&s->inbox->consumers), struct queue_client_consumer, inbox.in_session);
         if (!list_is_empty(&c->inbox.deliveries)) {
             pass_on_oldest(s, c);
         } else if (c->inbox.offer == OFFER_DUE) {
@@ -285,7 +300,7 @@ static uint64_t hand_over(struct queue_session *s)
     uint64_t bytes = 0;
     struct list done;
     list_init(&done);
-    for (struct list *item; (item = list_pop(&s->inbox.consumers));) {
+    for (struct list *item; (item = list_pop(&s->inbox->consumers));) {
         struct queue_client_consumer *c = list_entry(item, struct queue_client_consumer, inbox.in_session);
         if (!list_is_empty(&c->inbox.deliveries) && queue_session_takes(s, 0)) {
             bytes += pass_on_oldest(s, c);
@@ -293,7 +308,7 @@ static uint64_t hand_over(struct queue_session *s)
             list_add_tail(&done, item);
         }
     }
-    list_splice(&s->inbox.consumers, &done);
+    list_splice(&s->inbox->consumers, &done);
     return bytes;
 }
 
@@ -301,7 +316,8 @@ static void stop_deferring(struct queue_service *q)
 {
     uint64_t bytes = 0;
     while (!list_is_empty(&q->grants.deferring) && bytes < HAND_OVER_BYTES) {
-        bytes += hand_over(list_entry(list_pop(&q->grants.deferring), struct queue_session, inbox.deferring));
+        struct list *item = list_pop(&q->grants.deferring);
+        bytes += hand_over(list_entry(item, struct queue_session_inbox, deferring)->session);
     }
     q->wants_turn |= !list_is_empty(&q->grants.deferring);
 }
@@ -310,9 +326,10 @@ static void stop_deferring(struct queue_service *q)
 
 void queue_inbox_resume(struct queue_session *s)
 {
+    make_inbox(s);
     s->service->wants_turn = true;
-    if (list_is_empty(&s->inbox.resumed)) {
-        list_add_tail(&s->service->grants.resumed, &s->inbox.resumed);
+    if (list_is_empty(&s->inbox->resumed)) {
+        list_add_tail(&s->service->grants.resumed, &s->inbox->resumed);
     }
 }
 
@@ -326,8 +343,8 @@ static int compare_served(const void *left, const void *right)
 {
     const struct queue_session *a = ((const struct resumed_session *)left)->session;
     const struct queue_session *b = ((const struct resumed_session *)right)->session;
-    if (a->inbox.served != b->inbox.served) {
-        return a->inbox.served < b->inbox.served ? -1 : 1;
+    if (a->inbox->served != b->inbox->served) {
+        return a->inbox->served < b->inbox->served ? -1 : 1;
     }
     return (a->id.counter > b->id.counter) - (a->id.counter < b->id.counter);
 }
@@ -346,7 +363,7 @@ static void resume_leader(struct resumed_session *one)
     struct queue_session *s = one->session;
     if (!one->is_resumed && !s->is_paused && s->state == SESSION_ATTACHED) {
         one->is_resumed = true;
-        s->inbox.kept_bytes = 0;
+        s->inbox->kept_bytes = 0;
         queue_session_send_pause(s);
     }
 }
@@ -375,8 +392,8 @@ static void resume_sessions(struct queue_service *q)
 {
     struct buf storage = {0};
     for (struct list *item; (item = list_pop(&q->grants.resumed));) {
-        struct queue_session *s = list_entry(item, struct queue_session, inbox.resumed);
-        const uint64_t backlog = s->inbox.kept_bytes + (s->server ? queue_turns_backlog(s->server) : 0);
+        struct queue_session *s = list_entry(item, struct queue_session_inbox, resumed)->session;
+        const uint64_t backlog = s->inbox->kept_bytes + (s->server ? queue_turns_backlog(s->server) : 0);
         const struct resumed_session one = {.session = s, .backlog = backlog};
         buf_bytes(&storage, &one, sizeof(one));
     }
@@ -417,16 +434,9 @@ void queue_inbox_turn(struct queue_service *q)
 
 // ---- life ----
 
-void queue_inbox_init(struct queue_session *s)
-{
-    list_init(&s->inbox.in_sender);
-    list_init(&s->inbox.resumed);
-    list_init(&s->inbox.deferring);
-    list_init(&s->inbox.consumers);
-}
-
 void queue_inbox_init_consumer(struct queue_session *s, struct queue_client_consumer *c)
 {
+    make_inbox(s);
     c->inbox.session = s;
     list_init(&c->inbox.in_session);
     list_init(&c->inbox.deliveries);
@@ -456,11 +466,14 @@ void queue_inbox_close_all(struct queue_session *s)
 
 void queue_inbox_reset(struct queue_session *s)
 {
+    if (!s->inbox) {
+        return;
+    }
     queue_inbox_close_all(s);
-    list_remove(&s->inbox.in_sender);
-    list_remove(&s->inbox.resumed);
-    list_remove(&s->inbox.deferring);
-    s->inbox.kept_bytes = 0;
-    memset(s->inbox.read_bytes, 0, sizeof(s->inbox.read_bytes));
-    s->inbox.sender = NULL;
+    list_remove(&s->inbox->in_sender);
+    list_remove(&s->inbox->resumed);
+    list_remove(&s->inbox->deferring);
+    s->inbox->kept_bytes = 0;
+    memset(s->inbox->read_bytes, 0, sizeof(s->inbox->read_bytes));
+    s->inbox->sender = NULL;
 }

@@ -47,13 +47,13 @@ void queue_activity_note(struct queue_replica *r)
 
 void queue_client_active(struct queue_session *s, uint32_t attach, uint32_t consumer)
 {
-    if (attach != s->attach || s->state != SESSION_ATTACHED || !s->cb.activity) {
+    if (attach != s->attach || s->state != SESSION_ATTACHED || !s->cb->activity) {
         return;
     }
     const struct queue_client_consumer *c;
     for (uint32_t pos = 0; !s->is_closing && (c = map_next(&s->consumers, &pos, NULL, NULL));) {
         if (c->id != 0 && c->is_ready && !c->is_cancelling) {
-            s->cb.activity(s->head.ctx, s, c->id, c->id == consumer);
+            s->cb->activity(s->head.ctx, s, c->id, c->id == consumer);
         }
     }
 }

@@ -92,6 +92,7 @@ struct queue_sender {
 };
 
 struct queue_session_inbox {
+    struct queue_session *session;
     struct queue_sender *sender;  // NULL until this attach has needed it.
     struct list in_sender;
     struct list resumed;    // In queue_grants.resumed.
@@ -112,7 +113,6 @@ struct queue_consumer_inbox {
     uint64_t offer_number, offer_bytes;
 };
 
-void queue_inbox_init(struct queue_session *s);
 void queue_inbox_init_consumer(struct queue_session *s, struct queue_client_consumer *c);
 void queue_inbox_reset(struct queue_session *s);          // The attach has ended.
 void queue_inbox_clear(struct queue_client_consumer *c);  // Drops the deliveries that wait.

@@ -130,12 +130,12 @@ struct queue_session {
     struct list in_link;
     struct list dirty;            // In service->dirty_sessions.
     struct queue_session_id id;
-    struct queue_callbacks cb;
+    const struct queue_callbacks *cb;
     enum queue_session_state state;
-    bool is_closing;              // Mute: no call backs.
     enum queue_end end_cause;     // Set with is_closing.
-    bool is_returning;            // It is closing, its consumers get nothing more, and it returns what they hold.
     uint64_t end_token;           // Unless 0, its end is held back (queue_held_end.h).
+    bool is_closing;              // Mute: no call backs.
+    bool is_returning;            // It is closing, its consumers get nothing more, and it returns what they hold.
     bool is_end_sent;             // END is among the pending commands.
     bool was_open;
     bool is_flood;                // As in its latest publish.
@@ -150,13 +150,13 @@ struct queue_session {
     bool has_modified;            // Its control commands may be large, so they are charged too.
     bool needs_query;             // Applied but the answer is missing: attach again.
     uint32_t attach;
+    uint32_t silences;            // queue_silence.c
     uint64_t traces;              // Bit n % 64: nobody has said that attach n left no trace. Older ones: is_traced.
     struct queue_place place;     // While not SEEKING.
     struct queue_server *server;  // At a leader on this worker, while attached there.
     uint64_t led_at;              // While not ATTACHED: when it last was, or was opened.
     uint64_t asked_at;            // When the attach was sent, the last answer came, or sending began.
     uint64_t silent_since;        // queue_silence.c: when it began to ask who leads. Over once `asked_at` has reached it.
-    uint32_t silences;
     struct retry question;
     struct budget_waiter waiter;  // In the line of its lane, or of its leader on this worker.
     uint64_t stalled_seq, stalled_at;  // The oldest publish that was seen waiting for a stalled disk, and since when.
@@ -169,7 +169,7 @@ struct queue_session {
     struct map cancelled;         // Likewise, for those that are cancelled and still have unsettled deliveries.
     struct queue_client_consumer *recent;
     struct list due_consumers;
-    struct queue_session_inbox inbox;
+    struct queue_session_inbox *inbox;  // Owned. NULL while the session has only published.
     struct queue_settle_wire *settles;
     uint32_t settles_count, settles_cap;
     bool has_final_settles;       // Among `settles`, and from the client.
@@ -202,8 +202,8 @@ static inline uint64_t queue_session_charge(struct queue_session *s, struct budg
 // As the callback `takes`, which is asked only where it may refuse.
 static inline bool queue_session_takes(struct queue_session *s, uint64_t bytes)
 {
-    return (!s->is_paused && bytes < QUEUE_LARGE_DELIVERY_BYTES) || s->is_closing || !s->cb.takes ||
-           s->cb.takes(s->head.ctx, s, bytes);
+    return (!s->is_paused && bytes < QUEUE_LARGE_DELIVERY_BYTES) || s->is_closing || !s->cb->takes ||
+           s->cb->takes(s->head.ctx, s, bytes);
 }
 
 // The driver of quorum and classic queues (queue_driver.h); `service` is the struct queue_service.
