@@ -23,9 +23,11 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+// LMDB copies each page that a transaction changes into the heap, and keeps that memory for later transactions
+// until it is closed. However small a row is, it can have a page to itself, so the rows are bounded too.
 enum {
     META_COMMIT_BYTES = 4 << 20,  // Decision 12.
-    META_RESTORE_TXN_BYTES = 16 << 20,
+    META_COMMIT_ROWS = 2048,
     META_FREEZING_JOBS = 32,
 };
 
@@ -139,6 +141,9 @@ static void run_apply(struct meta_job *j)
             result.ref.session == f->config.session) {
             buf_bytes(&j->results, &result, sizeof(result));
         }
+        if (f->tree.dirty_bytes >= META_COMMIT_BYTES || f->tree.dirty_rows >= META_COMMIT_ROWS) {
+            must(tree_commit(&f->tree), "commit");
+        }
     }
     // After a restart the log is applied only once there is a majority, and the node looks for that at the
     // addresses in the store. So a new member's record is stored before the member can get a vote.
@@ -232,7 +237,7 @@ static void run_restore(struct meta_job *j)
     }
     must(kv_copy_reader_chunk(&f->incoming_reader, buf_span(&j->entries)),
          "restore");  // Worker 0 has checked the chunk.
-    if (f->incoming_bytes >= META_RESTORE_TXN_BYTES) {
+    if (f->incoming_bytes >= META_COMMIT_BYTES) {  // Its rows come in order, and so fill their pages.
         must(kv_commit(f->incoming_txn), "restore");
         f->incoming_txn = NULL;
     }
@@ -326,8 +331,6 @@ static void job_run(struct job *job)
     }
     if (j->wants_freeze && !is_overtaken(j)) {
         freeze(j);
-    } else if (f->tree.dirty_bytes >= META_COMMIT_BYTES) {
-        must(tree_commit(&f->tree), "commit");
     }
     j->index = f->tree.meta.applied_index;
     j->clock_ms = f->tree.meta.clock_ms;

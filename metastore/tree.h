@@ -37,7 +37,8 @@ struct tree {
     struct kv *kv;       // Borrowed.
     struct kv_txn *txn;  // The open write transaction, or NULL.
     struct tree_meta meta;
-    uint64_t dirty_bytes;  // Written in the open transaction.
+    uint64_t dirty_bytes;  // Written in the open transaction,
+    uint64_t dirty_rows;   // and how many puts and removals that took.
     enum rc rc;            // First failure of the store; sticks.
     bool is_logging;       // Rows written now can be undone.
     struct buf undo;       // Old rows of the running command,

@@ -120,6 +120,7 @@ static void write_row(struct tree *t, enum kv_table table, struct span key, stru
         fail(t, rc);
     }
     t->dirty_bytes += key.len + t->raw.len;
+    t->dirty_rows++;
 }
 
 void row_put(struct tree *t, enum kv_table table, struct span key, struct span body)
@@ -157,6 +158,7 @@ void row_remove(struct tree *t, enum kv_table table, struct span key)
         fail(t, rc);
     }
     t->dirty_bytes += key.len;
+    t->dirty_rows++;
 }
 
 void rows_log_start(struct tree *t)
@@ -259,7 +261,7 @@ enum rc tree_commit(struct tree *t)
         if (rc != RC_OK) {
             fail(t, rc);
         }
-        t->dirty_bytes = 0;
+        t->dirty_bytes = t->dirty_rows = 0;
     }
     return t->rc;
 }

@@ -5,6 +5,7 @@
 // too.
 #include "meta_fixture.h"
 #include "metastore/meta_fsm.h"
+#include <malloc.h>
 #include <pthread.h>
 
 // ---- two threads ------------------------------------------------------------------------------------------
@@ -266,6 +267,66 @@ START_TEST(one_refused_snapshot_does_not_make_every_command_sync)
 }
 END_TEST
 
+// One job puts the rows, or deletes every `step`th of them. The transaction is committed afterwards.
+static void change_rows(struct meta_fsm *f, uint32_t rows, uint32_t step, bool is_delete)
+{
+    static const uint8_t BODY[1000];
+    const uint32_t count = rows / step;
+    struct buf *payloads = mem_zalloc(count * sizeof(*payloads));
+    struct entry *entries = mem_zalloc(count * sizeof(*entries));
+    for (uint32_t i = 0; i < count; i++) {
+        char path[32];
+        snprintf(path, sizeof(path), "d/%06u", i * step);
+        const struct meta_path p = path_text(path);
+        struct meta_command c;
+        meta_command_init(&c);
+        if (is_delete) {
+            meta_delete(&c, &p, META_IF_ANY, 0);
+        } else {
+            meta_put(&c, &p, span_of(BODY, sizeof(BODY)), META_IF_ANY, 0);
+        }
+        entry_of(&payloads[i], &c, (struct command_ref){0}, 1);
+        entries[i] = (struct entry){
+            .index = applied + i + 1, .term = 1, .kind = RECORD_ENTRY, .payload = buf_span(&payloads[i])};
+    }
+    ck_assert_uint_eq(meta_fsm_ops.apply(f, entries, count), 0);
+    meta_fsm_submit(f, META_JOB_COMMIT);
+    drain(f, 0);
+    for (uint32_t i = 0; i < count; i++) {
+        buf_deinit(&payloads[i]);
+    }
+    free(payloads);
+    free(entries);
+}
+
+// The rows fill 20 MB of pages, and the deletions write few bytes but touch all of those.
+START_TEST(a_burst_of_changes_leaves_few_pages_in_the_heap)
+{
+    enum { ROWS = 15000, KEPT_BYTES_MAX = 10 << 20 };
+    char *dir = temp_dir();
+    queue_init(&back);
+    applied = told = 0;
+    struct thread meta;
+    struct meta_fsm f;
+    const struct meta_fsm_config config = {
+        .dir = dir, .map_bytes = 1ull << 30, .exec = &meta.exec, .node_id = 1, .done = on_job, .role = on_role};
+    bool is_damaged;
+    bool is_new;
+    ck_assert_int_eq(meta_fsm_open(&f, &config, &is_damaged, &is_new), RC_OK);
+    thread_start(&meta, &back);
+    const size_t before = mallinfo2().uordblks;  // It is always 0 under a sanitizer.
+    change_rows(&f, ROWS, 1, false);
+    ck_assert_uint_le(mallinfo2().uordblks, before + KEPT_BYTES_MAX);
+    const uint64_t nodes = f.tree.meta.nodes;
+    change_rows(&f, ROWS, 3, true);
+    ck_assert_uint_le(mallinfo2().uordblks, before + KEPT_BYTES_MAX);
+    ck_assert_uint_eq(f.tree.meta.nodes, nodes - ROWS / 3);
+    thread_stop(&meta);
+    meta_fsm_close(&f);
+    temp_remove(dir);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("meta_threads");
@@ -273,6 +334,7 @@ int main(void)
     tcase_set_timeout(t, 120);
     tcase_add_loop_test(t, snapshots_are_walked_while_entries_are_applied, 0, BACKS);
     tcase_add_test(t, one_refused_snapshot_does_not_make_every_command_sync);
+    tcase_add_test(t, a_burst_of_changes_leaves_few_pages_in_the_heap);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);
