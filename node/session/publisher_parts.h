@@ -21,6 +21,7 @@ struct publisher {
     bool has_published;             // Counted in METRIC_PUBLISHERS.
     struct history_vhost *history;  // Held once `has_published` is set.
     bool is_sharing;  // Its routes lead over the worker's sessions (publisher_shared.h). It never ends.
+    bool has_own_leftovers;  // The sessions that it has published through before that are yet to be closed.
     struct shared_sender sender;
     struct rate_payment paid;  // See publisher_note_payment.
     uint32_t own_copies;       // Publishes without an outcome in its own sessions.

@@ -110,9 +110,11 @@ void publisher_queues_drop(struct publisher *p)
 
 void publisher_trim(struct publisher *p)
 {
-    if (map_count(&p->queues_by_group) < p->trim_at) {
+    const bool are_leftovers_idle = p->has_own_leftovers && p->own_copies == 0;
+    if (map_count(&p->queues_by_group) < p->trim_at && !are_leftovers_idle) {
         return;
     }
+    p->has_own_leftovers &= !are_leftovers_idle;
     list_each(item, &p->queues)
     {
         struct publisher_queue *pq = list_entry(item, struct publisher_queue, link);

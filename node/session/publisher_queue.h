@@ -78,7 +78,8 @@ struct publisher_queue *publisher_queue_find(struct publisher *p, uint64_t group
 void publisher_queue_release(struct publisher_queue *pq, uint32_t count);
 void publisher_queue_each(struct publisher *p, void (*each)(void *ctx, struct publisher_queue *pq),
                           void *ctx);
-// Closes the sessions that have nothing outstanding, if there are many.
+// Closes the sessions that have nothing outstanding, if there are many. A publisher without an extension
+// also does so once after it has switched to the shared sessions.
 void publisher_trim(struct publisher *p);
 
 // Makes all later routes lead over the shared sessions, where copies are made only as memory allows.

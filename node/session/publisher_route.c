@@ -60,6 +60,8 @@ void publisher_share(struct publisher *p)
 {
     if (!p->is_sharing) {
         p->is_sharing = true;
+        p->has_own_leftovers =
+            p->extension == &publisher_plain;  // Other owners may also consume through them.
         p->routes_generation++;
     }
 }
@@ -102,11 +104,20 @@ static bool still_holds(const struct publisher *p, struct cached_route *r)
     return true;
 }
 
+// A cached route keeps its shared sessions open for as long as the publisher lives. One that has outgrown the
+// cache may be addressing each of many queues once, so it keeps a narrow route only when that comes again.
+static bool is_first_of_many(const struct publisher *p, const struct cached_route *r, uint64_t hash)
+{
+    return p->routes_cap == ROUTES_MOST && r->queues_count <= OWN_ROUTE_QUEUES_MAX && r->hash != hash;
+}
+
 static void remember(const struct publisher *p, struct cached_route *to, uint64_t hash, struct span exchange,
                      struct span key)
 {
     if (to->shared) {
-        if (to->shared->refs == 1 && budget_is_spent(p->service->budget, BUDGET_ROUTES)) {
+        if (is_first_of_many(p, to, hash) ||
+            (to->shared->refs == 1 && budget_is_spent(p->service->budget, BUDGET_ROUTES))) {
+            to->hash = hash;
             return;
         }
         shared_route_hold(to->shared);

@@ -31,9 +31,9 @@ enum {
     BATCH_MESSAGES_MAX = 64,
     BATCH_BYTES_MAX = 64 << 10,
     SWEEP_SESSIONS_MAX = 2048,  // Closed in one turn.
-    // A session takes about 2 kB here and on its queue's replicas. With one for every so many bytes of the
-    // budget's limit, the unused ones are closed sooner.
-    CROWDED_BYTES = 16 << 10,
+    // A session takes about 2 kB here, 1 kB at its queue's leader and 0.5 kB on every replica. With one for
+    // every so many bytes of the budget's limit, the unused ones are closed sooner.
+    CROWDED_BYTES = 64 << 10,
 };
 #define SWEEP_NS 2000000000ull
 #define CROWDED_SWEEP_NS 100000000ull

@@ -699,6 +699,47 @@ START_TEST(unused_shared_sessions_are_closed_sooner_when_they_are_many)
 }
 END_TEST
 
+static void publish_and_settle(struct publisher *p, uint32_t queue)
+{
+    char name[16];
+    snprintf(name, sizeof(name), "device%u", queue);
+    const struct span key = span_str(name);
+    const struct publication m = {.message = {.routing_keys = &key, .routing_keys_count = 1}};
+    struct publish_result result;
+    struct session_error error;
+    ck_assert_int_eq(publisher_publish(p, &m, &result, &error), PUBLISH_OK);
+    stub_settle(name, stub_session(name)->settled + 1);
+    stub.log.len = 0;
+}
+
+START_TEST(a_publisher_to_many_queues_keeps_only_the_sessions_that_it_uses_again)
+{
+    enum { QUEUES = 1000 };
+    begin(0);
+    struct session_service *s = stub.sessions;
+    struct publisher *p = publisher_create(s, &(struct publisher_config){.vhost = span_str("/")});
+    for (uint32_t i = 0; i < QUEUES; i++) {
+        char name[16];
+        snprintf(name, sizeof(name), "device%u", i);
+        stub_queue_add(name);
+    }
+    for (uint32_t i = 0; i < QUEUES; i++) {
+        publish_and_settle(p, i);
+    }
+    publish_and_settle(p, QUEUES - 1);
+    for (int second = 0; second < 6; second++) {
+        shared_sessions_turn(s);
+        stub.now_ns += NS_PER_S;
+    }
+    ck_assert_uint_eq(map_count(&p->queues_by_group), 0);
+    ck_assert_uint_eq(map_count(&s->shared.owner->queues_by_group), 1);
+    ck_assert_ptr_nonnull(stub_session("device999"));
+    publisher_destroy(p);
+    stub.log.len = 0;
+    end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *c = tcase_create("channel");
@@ -735,5 +776,6 @@ int main(void)
     ADD(unfinished_bodies_are_bounded_and_the_oldest_goes_on);
     tcase_add_test(c, an_empty_body_frame_before_a_large_one_does_not_end_the_node);
     tcase_add_loop_test(c, unused_shared_sessions_are_closed_sooner_when_they_are_many, 0, 2);
+    ADD(a_publisher_to_many_queues_keeps_only_the_sessions_that_it_uses_again);
     return suite_run("amqp09_publish", c);
 }
