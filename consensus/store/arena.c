@@ -337,7 +337,8 @@ const struct piece *arena_piece(const struct arena *a, uint64_t ref, uint64_t *o
 void arena_turn(struct arena *a, arena_keep_fn *keep, void *ctx)
 {
     graves_clear(a, a->graves_before);
-    const uint64_t budget = a->is_idle ? 0 : arena_limit(a);
+    // Only what is on disk leaves, so a shortage of memory holds up no append.
+    const uint64_t budget = a->is_idle ? 0 : trim_is_memory_short() ? arena_limit(a) / 4 : arena_limit(a);
     a->is_sparing = false;
     for (struct list *l = a->memory.next; l != &a->memory && a->bytes > budget;) {
         struct chunk *c = list_entry(l, struct chunk, link);

@@ -243,6 +243,9 @@ static void look_at_memory(struct monitor *m)
     v->memory_used = v->resident_bytes + charged + v->kernel.unread_bytes;
     m->shared_resident_max_bytes = v->memory_total - min_u64(v->memory_total, v->memory_used - v->resident_bytes);
     size_socket_budget(m);
+    // The two marks are apart so that the memory which the caches give up does not end the shortage.
+    const uint64_t short_percent = trim_is_memory_short() ? 75 : 90;
+    trim_set_memory_short(monitor_alarming_bytes(v) > v->memory_limit / 100 * short_percent);
     const bool was = m->bits & ALARM_MEMORY, is = monitor_alarming_bytes(v) > v->memory_limit;
     m->bits = is ? m->bits | ALARM_MEMORY : m->bits & ~(uint32_t)ALARM_MEMORY;
     if (was != is) {

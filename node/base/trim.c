@@ -2,9 +2,8 @@
 #include "node/base/trim.h"
 #include "node/base/mem.h"
 #include <stdatomic.h>
-#include <stdbool.h>
 
-static _Atomic bool shared_has_thread, shared_is_asked;  // They guard no other memory.
+static _Atomic bool shared_has_thread, shared_is_asked, shared_is_short;  // They guard no other memory.
 
 void trim_ask(void)
 {
@@ -21,4 +20,14 @@ void trim_if_asked(void)
     if (atomic_exchange_explicit(&shared_is_asked, false, memory_order_relaxed)) {
         mem_trim();
     }
+}
+
+bool trim_is_memory_short(void)
+{
+    return atomic_load_explicit(&shared_is_short, memory_order_relaxed);
+}
+
+void trim_set_memory_short(bool is_short)
+{
+    atomic_store_explicit(&shared_is_short, is_short, memory_order_relaxed);
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The workers of a node divide the memtable by what they use.
 // links: node/base proto consensus consensus/raft consensus/solo consensus/store consensus/wal gen tests/sim
+#include "node/base/trim.h"
 #include "node/base/units.h"
 #include "tests/unit/consensus/store_fixture.h"
 #include "tests/unit/suite.h"
@@ -94,6 +95,19 @@ START_TEST(a_worker_gives_back_what_others_need_down_to_an_equal_share)
 }
 END_TEST
 
+START_TEST(the_memtable_shrinks_while_memory_is_short)
+{
+    write_bytes(1, TOTAL);
+    trim_set_memory_short(true);
+    write_bytes(1, TOTAL);
+    ck_assert_uint_le(held(1), TOTAL / 4 + CHUNK);
+    check_all(&fx);
+    trim_set_memory_short(false);
+    write_bytes(1, 2 * (uint64_t)TOTAL);
+    expect_held(1, TOTAL);
+}
+END_TEST
+
 START_TEST(an_idle_worker_leaves_its_part_to_the_others)
 {
     write_bytes(1, TOTAL);
@@ -160,6 +174,7 @@ int main(void)
     tcase_set_timeout(tests, 60);
     tcase_add_test(tests, one_busy_worker_uses_the_whole_memtable);
     tcase_add_test(tests, a_worker_gives_back_what_others_need_down_to_an_equal_share);
+    tcase_add_test(tests, the_memtable_shrinks_while_memory_is_short);
     tcase_add_test(tests, an_idle_worker_leaves_its_part_to_the_others);
     tcase_add_test(tests, only_a_worker_above_its_share_asks_for_a_turn);
     tcase_add_test(tests, workers_that_wait_for_the_disk_pin_no_more_than_the_total);

@@ -13,7 +13,7 @@
 
 enum {
     CACHED_RECORD_BYTES_MAX = 4 << 10,
-    CACHE_SHARE = 32,            // The cache has this fraction of the watermark.
+    CACHE_SHARE = 100,           // The cache has this fraction of the watermark.
     UNFINISHED_PARTS_MS = 60000  // A writer that has added no part for so long is gone.
 };
 
