@@ -105,17 +105,23 @@ def many_queues(workers: int, kind: str) -> Figures:
 
 def mqtt_connects(workers: int) -> Figures:
     """Clients with new ids and clean sessions connect to the first of three nodes, one at a time."""
+    figures = {}
     with start(3, workers, WARREN_PROTOCOLS="mqtt") as cluster:
         run = Run(cluster)
         began, before = time.monotonic(), run.cpu_seconds()
         time.sleep(2)
         idle_share = (run.cpu_seconds() - before) / (time.monotonic() - began)
-        began, before = time.monotonic(), run.cpu_seconds()
-        for i in range(CONNECTS):
-            with Mqtt(cluster.port("n1", "mqtt"), f"device-{i}") as client:
-                client.disconnect()
-        seconds = run.cpu_seconds() - before - idle_share * (time.monotonic() - began)
-    return {"CPU µs of all nodes for a CONNECT": seconds * 1e6 / CONNECTS}
+        for subscribes, figure in ((False, "CPU µs of all nodes for a CONNECT"),
+                                   (True, "the same with a SUBSCRIBE at QoS 0")):
+            began, before = time.monotonic(), run.cpu_seconds()
+            for i in range(CONNECTS):
+                with Mqtt(cluster.port("n1", "mqtt"), f"device-{subscribes}-{i}") as client:
+                    if subscribes:
+                        client.subscribe(f"device/{i}/#")
+                    client.disconnect()
+            seconds = run.cpu_seconds() - before - idle_share * (time.monotonic() - began)
+            figures[figure] = seconds * 1e6 / CONNECTS
+    return figures
 
 
 def synced_streams(workers: int) -> Figures:

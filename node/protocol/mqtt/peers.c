@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "node/base/feature.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/outbox/outbox.h"
 #include "node/queue/queue_flush.h"
@@ -48,6 +49,7 @@ void mqtt_peers_init(struct mqtt_service *s)
     map_init_u64(&p->answering);
     list_init(&p->by_age);
     list_init(&p->held);
+    p->position = &s->node->announcements.start;
     p->announce_at_ns = UINT64_MAX;
 }
 
@@ -92,11 +94,21 @@ static bool is_silent(const struct mqtt_service *s, uint32_t node)
            (map_get(&s->peers.probed, node) && !map_get(&s->peers.answering, node));
 }
 
+// Whether it is an announcement that needs to reach only one worker of each node.
+static bool is_short_round(const Cluster__CourierHead *head)
+{
+    return head->kind == CLUSTER__COURIER_KIND__MQTT_INTEREST && head->closes_nothing;
+}
+
 static void send_to_node(void *ctx, const struct broker_node *n)
 {
     struct broadcast *b = ctx;
     struct queue_service *queues = b->service->shared->queues;
-    if (queue_node_is_down(queues, n->node_id)) {
+    const struct session_cluster *own = &b->service->shared->cluster;
+    if (n->node_id == own->node_id && is_short_round(&b->head)) {
+        b->sent +=
+            b->head.token != 0 && send_to(b->service, own->node_id, own->worker, &b->head, span_str(""));
+    } else if (queue_node_is_down(queues, n->node_id)) {
         b->has_down_nodes = true;
         b->has_left_out |= !mqtt_node_has_ended(b->service, n->node_id);
     } else if (b->skips_silent && is_silent(b->service, n->node_id)) {
@@ -153,10 +165,29 @@ static void round_end(struct mqtt_service *s, struct mqtt_round *round)
     done(round);
 }
 
+// Each of them then reads the node's announcements.
+static void wake_workers(struct mqtt_service *s)
+{
+    const struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_INTEREST);
+    send_to(s, s->shared->cluster.node_id, 0, &b.head, span_str(""));
+}
+
+static void add_announcement(struct mqtt_service *s, const Cluster__CourierHead *head, struct span changes)
+{
+    if (mqtt_announcements_append(&s->node->announcements, head, changes, mqtt_now_ns(s))) {
+        wake_workers(s);
+    }
+}
+
+enum reach { ONE_WORKER, EVERY_WORKER };  // Of each node.
+
 // `round` may be NULL.
-static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*done)(struct mqtt_round *round))
+static void announce(struct mqtt_service *s, enum reach reach, struct mqtt_round *round,
+                     void (*done)(struct mqtt_round *round))
 {
     struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_INTEREST);
+    b.head.closes_nothing = reach == ONE_WORKER &&
+                            feature_is_enabled(FEATURE_MQTT_SHORT_ROUNDS, session_service_level(s->sessions));
     b.head.value = mqtt_direct_interests(&s->direct);
     b.head.incarnation = s->shared->cluster.incarnation;
     s->peers.announce_at_ns = b.head.value != 0 ? after_ms(s, ANNOUNCE_INTERVAL_MS) : UINT64_MAX;
@@ -165,6 +196,7 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
     b.head.is_whole = !s->peers.has_announced_filters;
     b.payload = buf_span(&s->direct.changes);
     s->peers.has_announced_filters = b.head.value != 0;
+    add_announcement(s, &b.head, b.payload);
     if (round) {
         b.head.token = ++s->peers.tokens;
         b.skips_silent = round != &s->peers.welcome;
@@ -178,11 +210,17 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
 void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,
                          void (*done)(struct mqtt_round *round))
 {
+    announce(s, ONE_WORKER, round, done);
+}
+
+void mqtt_peers_await_messages(struct mqtt_service *s, struct mqtt_round *round,
+                               void (*done)(struct mqtt_round *round))
+{
     uint32_t pos = 0;
     for (struct mqtt_peer *peer; (peer = map_next(&s->peers.interested, &pos, NULL, NULL));) {
         mqtt_peer_flush(s, peer);
     }
-    announce(s, round, done);
+    announce(s, EVERY_WORKER, round, done);
 }
 
 // A node whose disk has stopped still answers rounds, and one with a stopped worker does not. A flush of
@@ -433,6 +471,10 @@ static void note_filters(struct mqtt_service *s, struct mqtt_peer *peer, const C
         const struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FILTERS_WANTED);
         send_to(s, peer->node_id, peer->worker, &b.head, span_str(""));
         peer->ask_at_ns = after_ms(s, ASK_INTERVAL_MS);
+        if (s->shared->cluster.worker == 0) {
+            wake_workers(
+                s);  // The others have missed the same, and must not find that out with their next message.
+        }
     }
 }
 
@@ -456,8 +498,9 @@ static void take_filters(struct mqtt_service *s, const Cluster__CourierHead *hea
     }
 }
 
-static void note_interests(struct mqtt_service *s, const Cluster__CourierHead *head, struct span changes)
+static void note_interests(struct mqtt_service *s, const struct mqtt_announcement *a)
 {
+    const Cluster__CourierHead *head = &a->head;
     const struct session_cluster *own = &s->shared->cluster;
     const uint64_t id = asker_of(head);
     if (head->value == 0 || (head->asking_node == own->node_id && head->asking_worker == own->worker)) {
@@ -473,8 +516,15 @@ static void note_interests(struct mqtt_service *s, const Cluster__CourierHead *h
     }
     peer->incarnation = head->incarnation;
     peer->interests = peer->announced = head->value;
-    peer->expires_ns = after_ms(s, INTEREST_LIFETIME_MS);
-    note_filters(s, peer, head, changes);
+    peer->expires_ns = a->at_ns + INTEREST_LIFETIME_MS * NS_PER_MS;
+    note_filters(s, peer, head, a->changes);
+}
+
+void mqtt_peers_catch_up(struct mqtt_service *s)
+{
+    while (mqtt_announcements_advance(&s->node->announcements, &s->peers.position)) {
+        note_interests(s, s->peers.position);
+    }
 }
 
 static void on_welcomed(struct mqtt_round *round)
@@ -494,7 +544,7 @@ static void welcome(struct mqtt_service *s, uint32_t node)
         mqtt_directory_begin_greeting(s);
     }
     p->welcomed_node = node;
-    announce(s, &p->welcome, on_welcomed);
+    announce(s, EVERY_WORKER, &p->welcome, on_welcomed);
 }
 
 // The direct messages have been sent earlier in the turn. The answer has the lowest index of all workers, so
@@ -545,7 +595,7 @@ static void pass_on(struct mqtt_service *s, struct visit *v)
 {
     const struct session_cluster *own = &s->shared->cluster;
     const bool is_hello = v->head.kind == CLUSTER__COURIER_KIND__MQTT_HELLO;
-    uint32_t next = own->worker + 1;
+    uint32_t next = is_short_round(&v->head) ? own->workers : own->worker + 1;
     if (v->head.kind == CLUSTER__COURIER_KIND__MQTT_CLAIM) {
         v->head.index = max_u64(v->head.index, metastore_seen(s->metastore, own->worker));
         next = mqtt_directory_next(s, &v->key, &v->head.index);
@@ -625,9 +675,7 @@ static void be_visited(struct mqtt_service *s, const Cluster__CourierHead *head,
     buf_span_bytes(&v->payload, payload);
     v->head.key = v->head.vhost = v->head.routing_key = (ProtobufCBinaryData){0};
     list_add_tail(&s->peers.held, &v->link);
-    if (head->kind == CLUSTER__COURIER_KIND__MQTT_INTEREST) {
-        note_interests(s, head, payload);
-    } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_HELLO && s->peers.announce_at_ns != UINT64_MAX) {
+    if (head->kind == CLUSTER__COURIER_KIND__MQTT_HELLO && s->peers.announce_at_ns != UINT64_MAX) {
         welcome(s, head->asking_node);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_CLAIM && payload.len == sizeof(v->key)) {
         memcpy(&v->key, payload.ptr, payload.len);
@@ -646,8 +694,9 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
         }
         mqtt_direct_receive(s, node, payload);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_ANSWER) {
-        // The answer to a claim, which names its connection, does not show that all workers run.
-        if (head->connection == 0 && map_get(&s->peers.probed, node)) {
+        // The answer to a claim, which names its connection, or to a short round does not show that all
+        // workers run.
+        if (head->connection == 0 && !head->closes_nothing && map_get(&s->peers.probed, node)) {
             map_put(&s->peers.answering, node, s);
         }
         struct mqtt_round *round = map_get(&s->peers.rounds, head->token);
@@ -657,7 +706,13 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_FILTERS_WANTED) {
         send_filters(s, head);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_FILTERS) {
+        mqtt_peers_catch_up(s);
         take_filters(s, head, payload);
+    } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_INTEREST) {
+        if (node != s->shared->cluster.node_id) {  // Otherwise this node has it already.
+            add_announcement(s, head, payload);
+        }
+        be_visited(s, head, span_str(""));
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_HELLO) {
         if (node != s->shared->cluster.node_id) {  // It lasts until the last worker here has had it.
             mqtt_directory_begin_greeting(s);
@@ -693,6 +748,7 @@ void mqtt_peers_turn(struct mqtt_service *s)
 {
     struct mqtt_peers *p = &s->peers;
     greet(s);
+    mqtt_peers_catch_up(s);
     if (map_count(&p->interested) == 0 && mqtt_peers_next(s) == UINT64_MAX) {
         return;
     }
@@ -717,7 +773,7 @@ void mqtt_peers_turn(struct mqtt_service *s)
     }
     pass_on_ready(s);
     if (now >= p->announce_at_ns) {
-        announce(s, NULL, NULL);
+        announce(s, ONE_WORKER, NULL, NULL);
     }
 }
 

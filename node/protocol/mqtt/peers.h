@@ -2,10 +2,12 @@
 // What the MQTT services of all workers and nodes tell each other, without a log. Owner thread: the worker's.
 //
 // A round is a packet that visits every worker of every live node. A claim visits only the first worker and
-// those that have its client id (sessions/directory.h). The last one visited answers for its node. A node
+// those that have its client id (sessions/directory.h), and a subscription's announcement visits only one
+// (announcements.h). The last one visited answers for its node. A node
 // that does not answer in time is passed over, except by a flush. So is one that has been silent for that
 // time already, or that is stalled and has not answered since.
 #pragma once
+#include "node/protocol/mqtt/announcements.h"
 #include "node/protocol/mqtt/filters.h"
 #include "node/session/relay.h"
 
@@ -42,12 +44,13 @@ struct mqtt_peer {
 };
 
 struct mqtt_peers {
-    struct map interested;  // Node id and worker -> struct mqtt_peer
+    struct map interested;  // Node id and worker -> struct mqtt_peer. Call mqtt_peers_catch_up first.
     struct map rounds;      // Token -> struct mqtt_round
     struct map indexes;     // Node id -> the highest index of the metadata that its direct messages have had.
     struct list by_age;     // The same rounds, oldest first.
     struct list held;       // Packets that cannot go on to the next worker yet.
     uint64_t unheard;  // A hash of the nodes that were silent or down when the rounds were last looked at.
+    struct mqtt_announcement *position;  // The last one that `interested` has.
     uint64_t tokens;
     uint64_t announce_at_ns;       // UINT64_MAX while this worker has no interests.
     struct map greeted;            // The ids of the live nodes that have been asked for their interests.
@@ -59,6 +62,7 @@ struct mqtt_peers {
 
 void mqtt_peers_init(struct mqtt_service *s);
 void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead *head, struct span payload);
+void mqtt_peers_catch_up(struct mqtt_service *s);  // Reads the new announcements.
 void mqtt_peers_turn(struct mqtt_service *s);
 uint64_t mqtt_peers_next(const struct mqtt_service *s);
 void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer);
@@ -92,7 +96,10 @@ void mqtt_peers_flush(struct mqtt_client *c, struct mqtt_round *round,
                       const struct mqtt_flush_request *request);
 bool mqtt_node_has_ended(const struct mqtt_service *s, uint32_t node);  // That is certain.
 
-// Makes sure that every worker knows this worker's interests and the messages that it has sent them.
+// Makes sure that every worker has had the messages that this one has sent it.
+void mqtt_peers_await_messages(struct mqtt_service *s, struct mqtt_round *round,
+                               void (*done)(struct mqtt_round *round));
+// Makes sure that every worker routes by this worker's interests.
 void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,
                          void (*done)(struct mqtt_round *round));
 void mqtt_round_cancel(struct mqtt_service *s, struct mqtt_round *round);

@@ -82,6 +82,7 @@ struct mqtt_wills {
 struct mqtt_node {
     _Atomic(void *) shared_retained_index;  // For mqtt_retained_init. Sequentially consistent.
     struct mqtt_directory directory;
+    struct mqtt_announcements announcements;
 };
 
 struct mqtt_service {

@@ -93,11 +93,13 @@ static struct mqtt_node *node_of(const struct protocol_setup *setup)
 {
     struct mqtt_node *node = mem_zalloc(sizeof(*node));
     mqtt_directory_init(&node->directory);
+    mqtt_announcements_init(&node->announcements, session_service_config(setup->sessions)->cluster.workers);
     void *first = NULL;
     if (atomic_compare_exchange_strong(setup->node_state, &first, node)) {
         return node;
     }
     mqtt_directory_deinit(&node->directory);
+    pthread_mutex_destroy(&node->announcements.lock);
     free(node);
     return first;
 }

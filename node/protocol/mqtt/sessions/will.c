@@ -191,7 +191,7 @@ static void stop_waiting_for_queues(struct mqtt_will *w)
         return;
     }
     move(w, FLUSHING);
-    mqtt_peers_announce(w->service, &w->round, on_flushed);
+    mqtt_peers_await_messages(w->service, &w->round, on_flushed);
 }
 
 static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
