@@ -139,9 +139,9 @@ static bool find_guard(struct mqtt_client *c, struct removal *r)
 }
 
 // The members of a shared subscription have options of their own, so its binding has none.
-static void bind_instead_of(struct mqtt_client *c, const struct removal *replaced, mqtt_step_fn *step)
+static void bind_instead_of(struct mqtt_client *c, const struct mqtt_terms *t, const struct removal *replaced,
+                            struct topology_call *call, topology_done_fn *done)
 {
-    const struct mqtt_terms *t = &c->request->terms;
     const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
     struct mqtt_key_storage storage;
     const struct span key = mqtt_binding_key(c->service, t, &storage);
@@ -159,15 +159,15 @@ static void bind_instead_of(struct mqtt_client *c, const struct removal *replace
         bind.guard = &replaced->guard;
         bind.guard_version = replaced->guard_version;
     }
-    mqtt_wait(c, step);
-    c->request->call.redeclares_by_itself = true;
-    topology_bind(&c->request->call, &c->session, bind, mqtt_topology_done);
+    call->redeclares_by_itself = true;
+    topology_bind(call, &c->session, bind, done);
     buf_deinit(&arguments);
 }
 
 void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
 {
-    bind_instead_of(c, NULL, step);
+    mqtt_wait(c, step);
+    bind_instead_of(c, &c->request->terms, NULL, &c->request->call, mqtt_topology_done);
 }
 
 // Visits the queue's bindings from the exchange of MQTT that have this key.
@@ -213,6 +213,7 @@ bool mqtt_needs_binding(struct mqtt_client *c, const struct mqtt_terms *t)
 
 struct stale_search {
     struct mqtt_client *client;
+    struct span filter;
     struct span keys[2];  // Both forms.
     uint8_t qos;          // Of the queue.
     struct broker_binding found;
@@ -231,7 +232,7 @@ static bool uses(const struct stale_search *search, const struct mqtt_subscripti
 static bool is_wanted(const struct stale_search *search, const struct broker_binding *binding)
 {
     const struct mqtt_client *c = search->client;
-    const struct mqtt_subscription *own = mqtt_subscription_find(c, c->request->terms.filter);
+    const struct mqtt_subscription *own = mqtt_subscription_find(c, search->filter);
     if (own && uses(search, own, binding->key)) {
         struct mqtt_terms bound = own->terms;
         return read_arguments(binding->arguments, &bound) == (c->version == MQTT_5) &&
@@ -255,11 +256,12 @@ static void look_at_binding(void *ctx, const struct broker_binding *binding)
     }
 }
 
-static bool find_stale(struct mqtt_client *c, struct broker_binding *out)
+static bool find_stale(struct mqtt_client *c, const struct mqtt_terms *t, struct broker_binding *out)
 {
-    const struct mqtt_terms *t = &c->request->terms, other = mqtt_with_other_key(t);
+    const struct mqtt_terms other = mqtt_with_other_key(t);
     struct mqtt_key_storage storage[2];
     struct stale_search search = {.client = c,
+                                  .filter = t->filter,
                                   .keys = {mqtt_binding_key(c->service, t, &storage[0]),
                                            mqtt_binding_key(c->service, &other, &storage[1])}};
     for (; search.qos < MQTT_SESSION_QUEUES; search.qos++) {
@@ -274,32 +276,33 @@ static bool find_stale(struct mqtt_client *c, struct broker_binding *out)
     return search.is_found;
 }
 
-bool mqtt_move_binding(struct mqtt_client *c, mqtt_step_fn *step)
+bool mqtt_start_binding(struct mqtt_client *c, const struct mqtt_terms *t, bool is_move,
+                        struct topology_call *call, topology_done_fn *done)
 {
     struct removal stale;
-    const bool has_stale = find_stale(c, &stale.binding);
+    const bool has_stale = is_move && find_stale(c, t, &stale.binding);
     if (has_stale && !find_guard(c, &stale)) {
         return false;
     }
-    bind_instead_of(c, has_stale ? &stale : NULL, step);
+    bind_instead_of(c, t, has_stale ? &stale : NULL, call, done);
     return true;
 }
 
-bool mqtt_has_stale_binding(struct mqtt_client *c)
+bool mqtt_has_stale_binding(struct mqtt_client *c, const struct mqtt_terms *t)
 {
     struct broker_binding binding;
-    return find_stale(c, &binding);
+    return find_stale(c, t, &binding);
 }
 
 // The broker does this in its own name, because the key may be one that the user is not allowed.
-bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step)
+bool mqtt_start_unbinding(struct mqtt_client *c, const struct mqtt_terms *t, struct topology_call *call,
+                          topology_done_fn *done)
 {
     struct removal stale;
-    if (!find_stale(c, &stale.binding) || !find_guard(c, &stale)) {
+    if (!find_stale(c, t, &stale.binding) || !find_guard(c, &stale)) {
         return false;
     }
-    mqtt_wait(c, step);
-    topology_unbind_own(&c->request->call, &c->session,
+    topology_unbind_own(call, &c->session,
                         (struct broker_bind){.source = stale.binding.source,
                                              .destination = stale.binding.destination,
                                              .key = stale.binding.key,
@@ -307,7 +310,7 @@ bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step)
                                              .to_queue = true,
                                              .guard = &stale.guard,
                                              .guard_version = stale.guard_version},
-                        mqtt_topology_done);
+                        done);
     return true;
 }
 

@@ -10,6 +10,7 @@
 #include "node/protocol/mqtt/closing.h"
 #include "node/protocol/mqtt/connection.h"
 #include "node/protocol/mqtt/direct.h"
+#include "node/protocol/mqtt/filter_batch.h"
 #include "node/protocol/mqtt/held_input.h"
 #include "node/protocol/mqtt/outbox/deliver.h"
 #include "node/protocol/mqtt/outbox/flights.h"
@@ -118,13 +119,11 @@ struct mqtt_request {
     // SUBSCRIBE and UNSUBSCRIBE
     struct reader filters;
     struct mqtt_subscription *joining;  // A shared subscription that is not granted yet.
-    struct mqtt_source *left;           // Of the shared subscription that is being given up.
-    struct mqtt_terms former;           // Of a subscription that is moving to the other queue.
-    bool is_getting_queue;              // A direct subscription is being bound.
+    struct mqtt_filter_batch batch;
+    bool is_getting_queue;  // A direct subscription is being bound.
     struct buf reasons;
     bool is_unauthorized;
-    bool has_direct;        // A direct subscription is made or ended. The other workers learn of that first.
-    unsigned waiting_ways;  // The result of mqtt_ways_subscribe for the present filter.
+    bool has_direct;  // A direct subscription is made or ended. The other workers learn of that first.
 
     // backlog.c
     unsigned open_ways;
@@ -208,6 +207,8 @@ void mqtt_handle_filters(struct mqtt_client *c);  // The request is a SUBSCRIBE 
 bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms *t, bool is_direct);
 // Makes sure that the client consumes from the subscription's queue. Returns false if it cannot.
 MUST_USE bool mqtt_subscription_consume(struct mqtt_subscription *sub);
+// The same for one that is not shared, and need not exist yet.
+MUST_USE bool mqtt_consume_own_queue(struct mqtt_client *c, const struct mqtt_terms *t);
 
 // ---- retained_publish.c ----
 
@@ -225,14 +226,17 @@ const struct broker_queue *mqtt_session_queue(struct broker_vhost *v, struct spa
 // These work on the request's terms, and then run the step. The vhost must exist.
 void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step);
-// A stale binding is removed in the same command. Returns false if the session has been taken over.
-MUST_USE bool mqtt_move_binding(struct mqtt_client *c, mqtt_step_fn *step);
+// Asks the broker for the binding. With `is_move`, a stale one is removed in the same command. Returns false,
+// and starts nothing, if the session has been taken over.
+MUST_USE bool mqtt_start_binding(struct mqtt_client *c, const struct mqtt_terms *t, bool is_move,
+                                 struct topology_call *call, topology_done_fn *done);
 // Whether the subscription's queue is gone, or is bound with another form of the key than `t` asks for.
 bool mqtt_needs_binding(struct mqtt_client *c, const struct mqtt_terms *t);
-// A binding is stale if it has a key of the request's filter and no subscription of the session needs it.
-bool mqtt_has_stale_binding(struct mqtt_client *c);
-// Removes one, and then runs the step. Returns false if there is none.
-MUST_USE bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step);
+// A binding is stale if it has a key of that filter and no subscription of the session needs it.
+bool mqtt_has_stale_binding(struct mqtt_client *c, const struct mqtt_terms *t);
+// Asks the broker to remove one. Returns false if there is none, or if the session has been taken over.
+MUST_USE bool mqtt_start_unbinding(struct mqtt_client *c, const struct mqtt_terms *t,
+                                   struct topology_call *call, topology_done_fn *done);
 // Appends a subscription for each binding of the session's queues.
 void mqtt_adopt_bindings(struct mqtt_client *c, struct buf *subscriptions);
 

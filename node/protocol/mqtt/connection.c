@@ -82,6 +82,7 @@ void mqtt_request_free(struct mqtt_client *c)
         buf_deinit(&r->bytes);
         buf_deinit(&r->vhost);
         buf_deinit(&r->reasons);
+        mqtt_batch_deinit(&r->batch);
         free(r);
         c->request = NULL;
     }

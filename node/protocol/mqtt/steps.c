@@ -143,11 +143,16 @@ void mqtt_gate_then(struct mqtt_client *c, mqtt_step_fn *step)
     }
 }
 
+void mqtt_log_failure(const struct mqtt_client *c, const struct broker_result *r)
+{
+    log_warning("connection %s: %s", c->session.name, r->text);
+}
+
 void mqtt_broker_done(void *ctx, const struct broker_result *r)
 {
     struct mqtt_client *c = ctx;
     if (r->rc != RC_OK && r->rc != RC_STALE) {
-        log_warning("connection %s: %s", c->session.name, r->text);
+        mqtt_log_failure(c, r);
     }
     c->steps.code = r->code;
     mqtt_resume(c, r->rc);

@@ -73,6 +73,7 @@ MUST_USE bool mqtt_must_wait(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_gate_then(struct mqtt_client *c, mqtt_step_fn *step);
 // The same before a change of the metadata: the step also sees the changes that nobody has answered.
 void mqtt_barrier_then(struct mqtt_client *c, mqtt_step_fn *step);
+void mqtt_log_failure(const struct mqtt_client *c, const struct broker_result *r);
 broker_done_fn mqtt_broker_done;  // These four call mqtt_resume.
 meta_done_fn mqtt_meta_done;
 topology_done_fn mqtt_topology_done;             // For the call of its request,

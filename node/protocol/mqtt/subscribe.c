@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// SUBSCRIBE and UNSUBSCRIBE. Their filters are handled one after the other, because each may need a queue and
-// a binding. SUBACK is sent once the session is stored and every node routes to the new subscriptions.
+// SUBSCRIBE and UNSUBSCRIBE. Their filters are checked one after the other, and filter_batch.c makes the
+// changes of several at once. SUBACK is sent once the session is stored and every node routes to the new
+// subscriptions.
 #include "node/broker/policies/policies.h"
 #include "node/protocol/mqtt/outbox/outbox.h"
 #include "node/protocol/mqtt/sessions/lifetime.h"
@@ -16,7 +17,9 @@ static bool is_stored(const struct mqtt_client *c, struct span filter)
 
 static bool can_store(const struct mqtt_client *c, struct span filter)
 {
-    size_t bytes = filter.len, count = 1;
+    const struct mqtt_filter_batch *batch = &c->request->batch;
+    size_t bytes = filter.len + (c->is_lasting ? batch->new_bytes : 0);
+    size_t count = 1 + (c->is_lasting ? batch->new_count : 0);
     mqtt_subscriptions_each(sub, &c->subscriptions)
     {
         const struct span other = sub->terms.filter;
@@ -30,10 +33,10 @@ static bool can_store(const struct mqtt_client *c, struct span filter)
 // A client may always have one subscription.
 static bool has_room(const struct mqtt_client *c, struct span filter)
 {
-    return mqtt_subscriptions_count(&c->subscriptions) < c->service->settings.subscriptions_max &&
+    const uint32_t count = mqtt_subscriptions_count(&c->subscriptions) + c->request->batch.new_count;
+    return count < c->service->settings.subscriptions_max &&
            (!is_stored(c, filter) || can_store(c, filter)) &&
-           (mqtt_subscriptions_count(&c->subscriptions) == 0 ||
-            !budget_is_spent(c->service->shared->budget, BUDGET_MQTT));
+           (count == 0 || !budget_is_spent(c->service->shared->budget, BUDGET_MQTT));
 }
 
 bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms *t, bool is_direct)
@@ -65,6 +68,11 @@ bool mqtt_subscription_consume(struct mqtt_subscription *sub)
     return consume(sub->client, sub, &sub->terms);
 }
 
+bool mqtt_consume_own_queue(struct mqtt_client *c, const struct mqtt_terms *t)
+{
+    return consume(c, NULL, t);
+}
+
 // ---- the answer for one filter ----
 
 static void next_filter(struct mqtt_client *c);
@@ -74,9 +82,14 @@ static void use_queue(struct mqtt_client *c);
 static void answer_filter(struct mqtt_client *c, uint8_t reason)
 {
     buf_u8(&c->request->reasons, reason);
-    c->request->is_getting_queue = false;
     c->request->is_unauthorized |= reason == MQTT_NOT_AUTHORIZED;
-    mqtt_backlogs_close_then(c, next_filter);
+    mqtt_then(c, next_filter);
+}
+
+static void add_to_batch(struct mqtt_client *c, const struct mqtt_filter_change *change)
+{
+    mqtt_batch_add(c, change);
+    mqtt_then(c, next_filter);
 }
 
 // Refuses the filter, or waits for a back end and then runs the step again.
@@ -102,51 +115,11 @@ static void answer_failure(struct mqtt_client *c)
     answer_filter(c, mqtt_steps_were_denied(&c->steps) ? MQTT_NOT_AUTHORIZED : MQTT_FAILED);
 }
 
-static void answer_success(struct mqtt_client *c)
-{
-    const struct mqtt_request *r = c->request;
-    answer_filter(c, r->packet.type == MQTT_SUBSCRIBE ? r->terms.options & MQTT_OPTION_QOS : MQTT_SUCCESS);
-}
-
-static void unbind_next(struct mqtt_client *c);
-
-// A binding that stays only brings messages that are dropped, so a failure here does not fail the request.
-static void after_unbinding(struct mqtt_client *c)
-{
-    const enum rc rc = mqtt_steps_result(&c->steps);
-    if (rc == RC_OK || rc == RC_STALE) {  // The latter means that a write of the session came between.
-        unbind_next(c);
-    } else {
-        answer_success(c);
-    }
-}
-
-static void unbind_next(struct mqtt_client *c)
-{
-    if (!mqtt_unbind_stale(c, after_unbinding)) {
-        answer_success(c);
-    }
-}
-
-// The stored session changes before a binding goes, so that it never has a subscription without a binding.
-static void unbind_and_answer(struct mqtt_client *c)
-{
-    if (!mqtt_filter_is_shared(c->request->terms.filter) && mqtt_has_stale_binding(c)) {
-        mqtt_session_save_then(c, unbind_next);
-    } else {
-        answer_success(c);
-    }
-}
-
-static void grant(struct mqtt_client *c, struct mqtt_subscription *sub, bool is_new)
+static void grant_shared(struct mqtt_client *c, struct mqtt_subscription *sub)
 {
     const struct mqtt_terms *t = &c->request->terms;
     sub->terms = (struct mqtt_terms){sub->terms.filter, t->id, t->options, t->flags};
-    if (!mqtt_filter_is_shared(t->filter) && !(t->options & MQTT_OPTION_RETAINED_NEVER) &&
-        (is_new || !(t->options & MQTT_OPTION_RETAINED_IF_NEW))) {
-        mqtt_retained_grant(sub, is_new, c->request->waiting_ways);
-    }
-    unbind_and_answer(c);
+    answer_filter(c, t->options & MQTT_OPTION_QOS);
 }
 
 // ---- joining a shared subscription: shared.c explains the order of the steps ----
@@ -186,7 +159,7 @@ static void join_after_binding(struct mqtt_client *c)
         struct mqtt_subscription *sub = c->request->joining;
         c->request->joining = NULL;
         mqtt_session_needs_record(c);
-        grant(c, sub, true);
+        grant_shared(c, sub);
     }
 }
 
@@ -219,105 +192,73 @@ static void join(struct mqtt_client *c)
     }
 }
 
-// ---- one filter ----
-
-static void use_binding(struct mqtt_client *c)
+static void renew_membership(struct mqtt_client *c)
 {
-    if (!is_allowed(c, use_binding)) {
+    if (!is_allowed(c, renew_membership)) {
         return;
     }
     const struct mqtt_terms *t = &c->request->terms;
-    struct mqtt_subscription *known = mqtt_subscription_find(c, t->filter);
-    struct mqtt_subscription *sub = known ? known : mqtt_subscription_add(c, t);
+    struct mqtt_subscription *sub = mqtt_subscription_find(c, t->filter);
     if (consume(c, sub, t)) {
-        mqtt_direct_remove(sub);
-        grant(c, sub, !known);
-        return;
+        grant_shared(c, sub);
+    } else {
+        answer_filter(c, MQTT_FAILED);
     }
-    if (!known) {
-        mqtt_subscription_free(sub);
-    }
-    answer_filter(c, MQTT_FAILED);
 }
 
-static void after_binding(struct mqtt_client *c)
+static void renew_after_binding(struct mqtt_client *c)
 {
     if (mqtt_steps_result(&c->steps) == RC_OK) {
-        use_binding(c);
+        renew_membership(c);
     } else {
         answer_failure(c);
     }
 }
 
-static void give_up_moving(struct mqtt_client *c)
-{
-    struct mqtt_subscription *sub = mqtt_subscription_find(c, c->request->terms.filter);
-    sub->terms = c->request->former;
-    sub->terms.flags |= MQTT_HAS_MOVED;  // The command may take effect all the same.
-    answer_failure(c);
-}
+// ---- one filter ----
 
-static void move_binding(struct mqtt_client *c);
-
-static void after_moving(struct mqtt_client *c)
+// For a filter that is not shared.
+static struct mqtt_filter_change change_for(const struct mqtt_terms *t, const struct mqtt_subscription *known,
+                                            bool is_direct)
 {
-    const enum rc rc = mqtt_steps_result(&c->steps);
-    if (rc == RC_OK) {
-        use_binding(c);
-    } else if (rc == RC_STALE) {  // A write of the session came between.
-        move_binding(c);
-    } else {
-        give_up_moving(c);
+    struct mqtt_filter_change change = {
+        .kind = MQTT_CHANGE_BIND, .way = (enum mqtt_way)mqtt_queue_qos(t), .terms = *t};
+    if (is_direct) {
+        change.kind = MQTT_CHANGE_DIRECT;
+        change.way = MQTT_DIRECTLY;
+    } else if (known && known->node) {
+        change.kind = MQTT_CHANGE_GET_QUEUE;
+    } else if (known && mqtt_queue_qos(&known->terms) != mqtt_queue_qos(t)) {
+        change.kind = MQTT_CHANGE_MOVE;
+        change.former = known->terms;
     }
+    return change;
 }
 
-static void move_binding(struct mqtt_client *c)
-{
-    if (!mqtt_move_binding(c, after_moving)) {
-        give_up_moving(c);
-    }
-}
-
-static void add_binding(struct mqtt_client *c)
-{
-    mqtt_bind(c, after_binding);
-}
-
-// The subscription stays direct until the messages have come that were routed without its binding.
-static void after_binding_direct(struct mqtt_client *c)
-{
-    if (mqtt_steps_result(&c->steps) == RC_OK) {
-        mqtt_backlogs_close_then(c, use_binding);
-    } else {
-        answer_failure(c);
-    }
-}
-
-// Before anything is routed to the queue, the session consumes from it and has stored its backlogs. One
-// command moves a binding from the other queue.
-static void use_own_queue(struct mqtt_client *c, struct mqtt_subscription *known)
+static void begin_change(struct mqtt_client *c, struct mqtt_subscription *known, bool is_direct)
 {
     struct mqtt_request *r = c->request;
     const struct mqtt_terms *t = &r->terms;
+    struct mqtt_filter_change change = change_for(t, known, is_direct);
+    change.waiting_ways = mqtt_ways_subscribe(c, t->filter, change.way);
+    r->has_direct |= is_direct;
+    r->is_getting_queue |= change.kind == MQTT_CHANGE_GET_QUEUE;
+    if (change.kind == MQTT_CHANGE_MOVE) {
+        known->terms = (struct mqtt_terms){known->terms.filter, t->id, t->options, t->flags};
+    }
+    add_to_batch(c, &change);
+}
+
+// The session consumes from its queue before anything is routed to that.
+static void use_own_queue(struct mqtt_client *c, struct mqtt_subscription *known)
+{
     if (!is_allowed(c, use_queue)) {
         return;
     }
-    if (!consume(c, NULL, t)) {
-        answer_filter(c, MQTT_FAILED);
-        return;
-    }
-    r->waiting_ways = mqtt_ways_subscribe(c, t->filter, mqtt_queue_qos(t));
-    if (known && known->node) {
-        r->is_getting_queue = true;
-        mqtt_bind(c, after_binding_direct);
-    } else if (known && mqtt_queue_qos(&known->terms) != mqtt_queue_qos(t)) {
-        r->former = known->terms;
-        known->terms = (struct mqtt_terms){known->terms.filter, t->id, t->options, t->flags};
-        mqtt_session_save_then(c, move_binding);
-    } else if (r->open_ways != 0) {
-        mqtt_session_save_then(c, add_binding);
+    if (mqtt_consume_own_queue(c, &c->request->terms)) {
+        begin_change(c, known, false);
     } else {
-        add_binding(c);
+        answer_filter(c, MQTT_FAILED);
     }
 }
 
@@ -328,22 +269,10 @@ static void use_queue(struct mqtt_client *c)
     if (!mqtt_filter_is_shared(filter)) {
         use_own_queue(c, known);
     } else if (known) {
-        mqtt_bind(c, after_binding);
+        mqtt_bind(c, renew_after_binding);
     } else {
         join(c);
     }
-}
-
-static void use_no_queue(struct mqtt_client *c, struct mqtt_subscription *known)
-{
-    struct mqtt_request *r = c->request;
-    r->waiting_ways = mqtt_ways_subscribe(c, r->terms.filter, MQTT_DIRECTLY);
-    r->has_direct = true;
-    struct mqtt_subscription *sub = known ? known : mqtt_subscription_add(c, &r->terms);
-    if (!known) {
-        mqtt_direct_add(sub);
-    }
-    grant(c, sub, !known);
 }
 
 static void after_extending(struct mqtt_client *c)
@@ -400,27 +329,23 @@ static void subscribe(struct mqtt_client *c)
     const bool may_be_direct =
         sub ? sub->node != NULL : !x || !broker_policy_federates(broker_exchange_policy(x));
     const bool is_direct = may_be_direct && !c->is_lasting && mqtt_queue_qos(t) == 0;
-    if (!mqtt_may_subscribe(c->service, v, mqtt_caller(c), t) ||
-        (!is_direct && !mqtt_choose_key(c->service, v, mqtt_caller(c), t))) {
+    const struct mqtt_filter_change change = change_for(t, sub, is_direct);
+    if (!mqtt_filter_is_shared(t->filter) && !mqtt_batch_takes(c, &change)) {
+        mqtt_batch_apply(c, subscribe);
+    } else if (!mqtt_may_subscribe(c->service, v, mqtt_caller(c), t) ||
+               (!is_direct && !mqtt_choose_key(c->service, v, mqtt_caller(c), t))) {
         refuse_or_wait(c, subscribe);
     } else if (!sub && !has_room(c, t->filter)) {
         answer_filter(c, MQTT_QUOTA_EXCEEDED);
     } else if (!x || x->type != EXCHANGE_TOPIC) {
         answer_filter(c, MQTT_NOT_ACCEPTED);
     } else if (is_direct) {
-        use_no_queue(c, sub);
+        begin_change(c, sub, true);
     } else if (mqtt_queue_of(c, t)) {
         use_existing_queue(c, mqtt_queue_of(c, t));
     } else {
         mqtt_declare(c, after_declaring);
     }
-}
-
-static void after_leaving(struct mqtt_client *c)
-{
-    mqtt_source_end(c->request->left, QUEUE_END_CANCELLED, true);
-    c->request->left = NULL;
-    answer_success(c);
 }
 
 static void unsubscribe(struct mqtt_client *c)
@@ -430,19 +355,25 @@ static void unsubscribe(struct mqtt_client *c)
         answer_filter(c, MQTT_NO_SUBSCRIPTION);
         return;
     }
-    struct mqtt_source *shared = c->request->left = sub->source;
+    const bool is_shared = mqtt_filter_is_shared(sub->terms.filter);
+    const struct mqtt_filter_change change = {.kind = MQTT_CHANGE_UNSUBSCRIBE,
+                                              .way = is_shared ? MQTT_BY_SHARED_QUEUE : mqtt_way_of(sub),
+                                              .terms = c->request->terms,
+                                              .left = sub->source};
+    if (!mqtt_batch_takes(c, &change)) {
+        mqtt_batch_apply(c, unsubscribe);
+        return;
+    }
     c->request->has_direct |= sub->node != NULL;
-    if (!mqtt_filter_is_shared(sub->terms.filter)) {
+    if (!is_shared) {
         mqtt_ways_unsubscribe(sub);
     }
     mqtt_subscription_free(sub);
-    if (shared) {
-        shared->shared = NULL;
+    if (change.left) {
+        change.left->shared = NULL;
         mqtt_session_needs_record(c);
-        mqtt_session_save_then(c, after_leaving);
-    } else {
-        unbind_and_answer(c);
     }
+    add_to_batch(c, &change);
 }
 
 // ---- the packet ----
@@ -504,7 +435,9 @@ static void next_filter(struct mqtt_client *c)
     struct mqtt_request *r = c->request;
     const bool is_subscribe = r->packet.type == MQTT_SUBSCRIBE;
     r->attempts = 0;
-    if (!mqtt_filter_next(&r->filters, &r->terms.filter, is_subscribe ? &r->terms.options : NULL)) {
+    if (reader_left(&r->filters) == 0 && r->batch.count > 0) {
+        mqtt_batch_apply(c, next_filter);
+    } else if (!mqtt_filter_next(&r->filters, &r->terms.filter, is_subscribe ? &r->terms.options : NULL)) {
         mqtt_session_save_then(c, after_saving);
     } else if (!session_vhost(&c->session)) {
         mqtt_close(c, MQTT_ADMINISTRATIVE, "the vhost is deleted");

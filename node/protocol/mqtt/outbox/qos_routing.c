@@ -79,7 +79,7 @@ void mqtt_ways_narrow(void *service, struct broker_route *route)
 
 // ---- changes of subscriptions ----
 
-static enum mqtt_way way_of(const struct mqtt_subscription *sub)
+enum mqtt_way mqtt_way_of(const struct mqtt_subscription *sub)
 {
     return sub->node ? MQTT_DIRECTLY : (enum mqtt_way)mqtt_queue_qos(&sub->terms);
 }
@@ -94,7 +94,7 @@ static unsigned ways_below(enum mqtt_way way)
 }
 
 // A binding also brings the topics that have a dot for a slash of its filter (misrouted_queues.c).
-static bool may_overlap(struct span a, struct span b)
+bool mqtt_filters_may_overlap(struct span a, struct span b)
 {
     if (mqtt_filters_overlap(a, b)) {
         return true;
@@ -117,9 +117,9 @@ static unsigned overlapping_ways(const struct mqtt_client *c, struct span filter
         if (found == among) {
             break;
         }
-        const unsigned way = MQTT_WAY(way_of(sub));
+        const unsigned way = MQTT_WAY(mqtt_way_of(sub));
         if (!sub->source && (way & among & ~found) &&
-            (++compared > COMPARED_MAX || may_overlap(sub->terms.filter, filter))) {
+            (++compared > COMPARED_MAX || mqtt_filters_may_overlap(sub->terms.filter, filter))) {
             found |= way;
         }
     }
@@ -133,9 +133,9 @@ unsigned mqtt_ways_subscribe(struct mqtt_client *c, struct span filter, enum mqt
     const unsigned queues = MQTT_WAY(MQTT_BY_QUEUE_0) | MQTT_WAY(MQTT_BY_QUEUE_1);
     const unsigned overlapping = overlapping_ways(c, filter, queues | ways_below(way));
     unsigned former = 0;
-    if (!known || way_of(known) != way) {
+    if (!known || mqtt_way_of(known) != way) {
         former = (overlapping & ways_below(way)) | (c->ways.leftover & ~MQTT_WAY(way));
-        former |= known ? MQTT_WAY(way_of(known)) : 0;
+        former |= known ? MQTT_WAY(mqtt_way_of(known)) : 0;
     }
     mqtt_backlogs_open(c, former);
     if (former != 0) {
@@ -149,7 +149,7 @@ unsigned mqtt_ways_subscribe(struct mqtt_client *c, struct span filter, enum mqt
 void mqtt_ways_unsubscribe(const struct mqtt_subscription *sub)
 {
     struct mqtt_client *c = sub->client;
-    const enum mqtt_way way = way_of(sub);
+    const enum mqtt_way way = mqtt_way_of(sub);
     const unsigned next = overlapping_ways(c, sub->terms.filter, ways_below(way));
     if (next != 0) {
         mqtt_backlogs_open(c, MQTT_WAY(way));

@@ -6,10 +6,14 @@
 
 static void after_binding(struct mqtt_client *c)
 {
+    struct mqtt_request *r = c->request;
     const enum rc rc = mqtt_steps_result(&c->steps);
     if (rc != RC_OK && rc != RC_STALE) {  // An unbind that met a write of the session is repeated.
         mqtt_close(c, MQTT_UNAVAILABLE, "a subscription cannot be bound again");
-    } else if (mqtt_filter_is_shared(c->request->terms.filter) || !mqtt_unbind_stale(c, after_binding)) {
+    } else if (!mqtt_filter_is_shared(r->terms.filter) &&
+               mqtt_start_unbinding(c, &r->terms, &r->call, mqtt_topology_done)) {
+        mqtt_wait(c, after_binding);
+    } else {
         mqtt_subscriptions_resume(c);
     }
 }

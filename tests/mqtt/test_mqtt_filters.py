@@ -1,0 +1,197 @@
+"""SUBSCRIBE and UNSUBSCRIBE with many filters, and what a subscription without a queue costs many workers."""
+import statistics
+import struct
+from collections import defaultdict
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from http_api import Api
+from metrics import Scrape
+from mqtt_raw import SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, Mqtt, text
+from warren import AS_SHIPPED, Cluster
+
+LASTING = {"clean": False, "session_expiry": 600}
+NO_SUBSCRIBER, NO_SUBSCRIPTION, NOT_AUTHORIZED, BAD_FILTER, QUOTA_EXCEEDED = 0x10, 0x11, 0x87, 0x8F, 0x97
+SUBSCRIPTIONS_MAX = 300
+WORKERS = 8
+
+
+def start(nodes, workers):
+    conf = (f"warren.workers = {workers}\nmqtt.max_subscriptions_per_session = {SUBSCRIPTIONS_MAX}\n"
+            "mqtt.disconnect_on_unauthorized = false\n")
+    return Cluster(nodes, conf, env={"WARREN_PROTOCOLS": "mqtt", **AS_SHIPPED})
+
+
+@pytest.fixture(scope="module")
+def single():
+    with start(1, 1) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with start(3, WORKERS) as running:
+        yield running
+
+
+def connect(cluster, client_id="", node="n1", **more):
+    client = Mqtt(cluster.port(node, "mqtt"), client_id, **more)
+    assert client.connack.reason == 0
+    return client
+
+
+def send_subscribe(client, filters, **properties):
+    """`filters` has pairs of a filter and its options."""
+    body = b"".join(text(name) + bytes([options]) for name, options in filters)
+    client.send(SUBSCRIBE, struct.pack(">H", client.next_id()) + client.properties(properties) + body, 2)
+
+
+def subscribe(client, filters, **properties):
+    send_subscribe(client, filters, **properties)
+    return list(client.expect(SUBACK).payload)
+
+
+def unsubscribe(client, names):
+    body = b"".join(map(text, names))
+    client.send(UNSUBSCRIBE, struct.pack(">H", client.next_id()) + client.properties({}) + body, 2)
+    return list(client.expect(UNSUBACK).payload)
+
+
+def bindings(cluster, client_id):
+    """The end of each queue's name, and the key."""
+    prefix = f"mqtt-subscription-{client_id}"
+    rows = Api(cluster).get("exchanges/%2F/amq.topic/bindings/source")
+    return sorted((row["destination"].removeprefix(prefix), row["routing_key"])
+                  for row in rows if row["destination"].startswith(prefix))
+
+
+def syncs_of(cluster, request):
+    def count():
+        return Scrape(cluster.port("n1", "prometheus")).total("warren_wal_sync_seconds_count")
+
+    before = count()
+    request()
+    return count() - before
+
+
+@pytest.mark.parametrize("session", [{}, LASTING], ids=["clean", "persistent"])
+def test_thirty_filters_take_at_most_four_syncs(single, session):
+    client_id = f"syncs{len(session)}"
+    names = [f"{client_id}/{n}/#" for n in range(30)]
+    with connect(single, client_id, **session) as client:
+        def subscribing(qos, **properties):
+            def request():
+                assert subscribe(client, [(name, qos) for name in names], **properties) == [qos] * 30
+            return request
+
+        def unsubscribing():
+            assert unsubscribe(client, names) == [0] * 30
+
+        syncs = {"new": syncs_of(single, subscribing(1)),
+                 "again": syncs_of(single, subscribing(1)),
+                 "with other options": syncs_of(single, subscribing(2, subscription_id=7))}
+        assert len(bindings(single, client_id)) == 30
+        syncs["unsubscribe"] = syncs_of(single, unsubscribing)
+        assert bindings(single, client_id) == []
+        assert {what: count for what, count in syncs.items() if count > 4} == {}
+
+
+def test_each_filter_has_its_own_reason_code_and_retained_messages(cluster):
+    api = Api(cluster)
+    api.put("users/narrow", {"password": "secret", "tags": ""})
+    api.put("permissions/%2F/narrow", {"configure": ".*", "write": ".*", "read": ".*"})
+    api.put("topic-permissions/%2F/narrow", {"exchange": "amq.topic", "write": ".*", "read": "^open"})
+    with connect(cluster) as publisher:
+        for topic in ("open/a", "open/b", "open/c", "closed/a"):
+            assert publisher.publish(topic, b"kept", retain=True) < 0x80
+        with connect(cluster, "codes", "n2", user="narrow", password="secret", **LASTING) as client:
+            filters = [("open/c", 1), ("closed/a", 1), ("open/#/x", 1), ("open/a", 0), ("$share/g/open/s", 1),
+                       ("open/b", 2), ("open/twice", 0), ("open/twice", 1)]
+            assert subscribe(client, filters) == [1, NOT_AUTHORIZED, BAD_FILTER, 0, 1, 2, 0, 1]
+            assert [client.receive().topic for _ in range(3)] == ["open/c", "open/a", "open/b"]
+            assert bindings(cluster, "codes") == [
+                ("qos0", "open.a"), ("qos1", "open.b"), ("qos1", "open.c"), ("qos1", "open.twice")]
+            names = ["open/a", "closed/a", "$share/g/open/s", "open/b", "open/a", "open/#/x"]
+            assert unsubscribe(client, names) == [0, NO_SUBSCRIPTION, 0, 0, NO_SUBSCRIPTION, BAD_FILTER]
+            assert bindings(cluster, "codes") == [("qos1", "open.c"), ("qos1", "open.twice")]
+
+
+def test_the_limit_of_subscriptions_counts_the_filters_of_the_same_packet(single):
+    with connect(single, "limit", **LASTING) as client:
+        reasons = subscribe(client, [(f"limit/{n}", 1) for n in range(SUBSCRIPTIONS_MAX + 2)])
+        assert reasons == [1] * SUBSCRIPTIONS_MAX + [QUOTA_EXCEEDED] * 2
+        assert len(bindings(single, "limit")) == SUBSCRIPTIONS_MAX
+
+
+def test_a_filter_keeps_the_binding_that_another_with_its_key_leaves_in_the_same_packet(single):
+    """"*" is an ordinary character in a filter, and "+" becomes "*" in a key."""
+    with connect(single, "key", version=4, clean=False) as client, connect(single) as publisher:
+        assert subscribe(client, [("key/*", 0)]) == [0]
+        assert subscribe(client, [("key/+", 0), ("key/*", 1)]) == [0, 1]
+        assert publisher.publish("key/a", b"m") == 0
+        assert client.receive().topic == "key/a"
+
+
+@pytest.mark.parametrize("session", [{}, LASTING], ids=["clean", "persistent"])
+def test_topics_keep_their_order_while_many_filters_change_their_qos(cluster, session):
+    client_id = f"order{len(session)}"
+    topics = [f"{client_id}/{n}" for n in range(12)]
+    plans = [[1] * 12, [0] * 12, [0, 1] * 6, [1, 0] * 6, [1] * 12]
+    each = 5
+    with connect(cluster, client_id, "n2", **session) as client, connect(cluster, node="n3") as publisher:
+        assert subscribe(client, [(topic, 0) for topic in topics]) == [0] * 12
+        for step, plan in enumerate(plans):
+            send_subscribe(client, zip(topics, plan))
+            for number in range(step * each, (step + 1) * each):
+                for topic in topics:
+                    publisher.send_message(topic, b"%d" % number)
+                assert publisher.publish(f"{client_id}/nobody") == NO_SUBSCRIBER
+            assert list(client.expect(SUBACK).payload) == plan
+        received = defaultdict(list)
+        for _ in range(len(topics) * len(plans) * each):
+            message = client.receive()
+            received[message.topic].append(int(message.payload))
+        assert received == {topic: list(range(len(plans) * each)) for topic in topics}
+
+
+def test_every_worker_routes_by_a_subscription_without_a_queue_once_it_is_answered(cluster):
+    with ExitStack() as stack:
+        publishers = [stack.enter_context(connect(cluster, node=node))
+                      for node in ("n1", "n3") for _ in range(WORKERS)]
+        client = stack.enter_context(connect(cluster))
+        for number, publisher in enumerate(publishers):
+            topic = f"direct{number}/a"
+            assert client.subscribe(topic) == 0
+            assert publisher.publish(topic, b"m") == 0
+            assert client.receive().topic == topic
+            assert client.unsubscribe(topic) == [0]
+            assert publisher.publish(topic, b"m") == NO_SUBSCRIBER
+
+
+def wake_ups(pid):
+    """Of each worker thread."""
+    counts = {}
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        status = dict(line.split(":\t", 1) for line in (task / "status").read_text().splitlines() if ":\t" in line)
+        if status["Name"].startswith("worker"):
+            counts[task.name] = int(status["voluntary_ctxt_switches"])
+    return counts
+
+
+def test_a_subscription_without_a_queue_leaves_most_workers_asleep(cluster):
+    requests = 1000  # Their announcements fill the list that idle workers have not read.
+    pids = [cluster.pid(node) for node in ("n1", "n2")]
+    with connect(cluster) as client:
+        before = [wake_ups(pid) for pid in pids]
+        for number in range(requests // 2):
+            assert client.subscribe(f"asleep/{number}") == 0
+            assert client.unsubscribe(f"asleep/{number}") == [0]
+        for pid, earlier in zip(pids, before):
+            woken = [count - earlier[task] for task, count in wake_ups(pid).items()]
+            assert statistics.median(woken) < requests / 2, woken
+        assert client.subscribe("asleep/last") == 0
+        with connect(cluster, node="n2") as publisher:
+            assert publisher.publish("asleep/0") == NO_SUBSCRIBER
+            assert publisher.publish("asleep/last") == 0
