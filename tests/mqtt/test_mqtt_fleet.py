@@ -1,5 +1,6 @@
 """Three nodes hold a fleet of MQTT devices, while all of them reconnect and a node is killed.
 
+The sessions' queues are classic queues on raft, as in all our deployments for several nodes.
 FLEET_SCALE=0.1 takes a tenth of the fleet. FLEET_CONF adds lines to the configuration.
 """
 import os
@@ -11,7 +12,7 @@ from fleet import DEVICE_FILTERS, Fleet, complaints
 from flood import IS_SANITIZED, MB
 from turns import TURN_MAX_MS, TURN_MAX_STEPS, now_ms, peak, read_turns
 from waiting import wait_until
-from warren import IS_BENCH, Cluster, log_phrase
+from warren import AS_SHIPPED, IS_BENCH, Cluster, log_phrase
 
 pytestmark = [pytest.mark.alone, pytest.mark.unsampled, pytest.mark.timeout(7200)]
 SCALE = float(os.environ.get("FLEET_SCALE", "1"))
@@ -102,9 +103,9 @@ def test_a_fleet_survives_a_reconnect_of_all_and_the_loss_of_a_node():
     # One is the default on two cores. Each further worker has its own copy of the sessions' bindings and
     # records, for which this watermark has no room (docs/reference/mqtt.md).
     workers = os.environ.get("WARREN_TEST_WORKERS", "1")
-    conf = (f"vm_memory_high_watermark.absolute = {WATERMARK_MB}MB\nmqtt.durable_queue_type = quorum\n"
+    conf = (f"vm_memory_high_watermark.absolute = {WATERMARK_MB}MB\n"
             f"warren.workers = {workers}\n{os.environ.get('FLEET_CONF', '')}\n")
-    with (Cluster(3, conf, env={"WARREN_PROTOCOLS": "mqtt"}) as cluster,
+    with (Cluster(3, conf, env={"WARREN_PROTOCOLS": "mqtt", **AS_SHIPPED}) as cluster,
           Fleet([cluster.port(node, "mqtt") for node in ("n1", "n2", "n3")]) as fleet):
         run = Run(cluster, fleet)
         fill(run)
