@@ -38,6 +38,7 @@ void quota_record_read(const Warren__QuotaRecord *r, struct broker_quota *out); 
 // policies.c. A command that puts policies must raise their vhost's version behind them.
 void policy_record_put(struct meta_command *c, const char *vhost, const struct broker_policy *p,
                        uint32_t level);
+void policy_record_delete(struct meta_command *c, const char *vhost, const struct broker_policy *p);
 void policy_version_raise(struct meta_command *c, struct span vhost);
 // An `extend` of struct record_edit that raises the version of the policies in the path's vhost.
 void policies_extend_edit(struct broker *b, struct meta_command *c, const struct meta_path *path,

@@ -52,6 +52,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_standby_recover_ops) \
     X(mgmt_standby_change_ops) \
     X(mgmt_definitions_ops) \
+    X(mgmt_diff_apply_ops) \
     X(mgmt_cli_migrate_ops) \
     X(mgmt_put_ops) \
     X(mgmt_backup_ops) \

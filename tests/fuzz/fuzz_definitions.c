@@ -96,8 +96,10 @@ static void on_refused(void *ctx, enum definitions_section section, json_t *entr
     assert(why.len > 0);
 }
 
-static bool on_differs(void *ctx, enum definitions_section section, json_t *entry, const char *field)
+static bool on_differs(void *ctx, enum definitions_section section, json_t *entry, json_t *existing,
+                       const char *field)
 {
+    json_decref(definitions_changes(section, entry, existing));
     return true;
 }
 

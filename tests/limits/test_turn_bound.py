@@ -228,7 +228,7 @@ LAST_COMMANDS = """
 # Verbs that are run in another way, or not at all.
 ELSEWHERE = {
     "are sent with the large file": "import_definitions restore_definitions plan_import backup_definitions "
-                                    "backup_cut",
+                                    "backup_cut diff_definitions apply_definitions plan_apply_definitions",
     "do not ask a worker": "help version hash_password completion autocomplete wait log_tail force_boot "
                            "check_port_connectivity log_tail_stream force_standalone_khepri_boot",
     "are sent for a dry run": "plan_rebalance plan_grow plan_grow_to_count plan_shrink plan_replay",
@@ -324,6 +324,12 @@ class Tour:
         for verb in ("import_definitions", "plan_import", "restore_definitions"):
             self.ask(self.node, verb, body=body)
             self.check(verb)
+        changed = [queue | {"arguments": {"x-max-length-bytes": 10**9}} for queue in definitions["queues"]]
+        self.ask(self.node, "plan_apply_definitions", args=["-"],
+                 body=json.dumps(definitions | {"queues": changed, "bindings": []}))
+        self.check("plan_apply_definitions")
+        self.ask(self.node, "apply_definitions", args=["-"], body=body)
+        self.check("apply_definitions")
         saved = self.ask("n1", "backup_definitions", node=self.node, format=2)["object"]
         self.check("backup_definitions")
         self.ask("n1", "backup_cut", node=self.node, format=6)

@@ -635,6 +635,14 @@ void policy_record_put(struct meta_command *c, const char *vhost, const struct b
     buf_deinit(&payload);
 }
 
+void policy_record_delete(struct meta_command *c, const char *vhost, const struct broker_policy *p)
+{
+    struct buf leaf = {0};
+    const struct meta_path path = path_policy(vhost, p->name, p->is_operator, &leaf);
+    meta_delete(c, &path, META_IF_ANY, 0);
+    buf_deinit(&leaf);
+}
+
 enum feature policy_feature(struct span definition)
 {
     const struct policy_key *newest = policy_newest_key(definition, false);

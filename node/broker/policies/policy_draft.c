@@ -215,14 +215,20 @@ void policy_draft_commit(struct policy_draft *d, struct broker *b, const char *v
     size_t bytes = 0;
     for (uint32_t i = 0; i < d->count; i++) {
         const struct broker_policy *p = &d->all[i]->pub;
-        if (!d->all[i]->is_changed || !feature_is_enabled(policy_feature(p->definition), broker_level(b))) {
+        const bool is_put =
+            d->all[i]->is_changed && feature_is_enabled(policy_feature(p->definition), broker_level(b));
+        if (!is_put && !d->all[i]->is_removed) {
             continue;
         }
         bytes += strlen(p->pattern) + p->definition.len + PATH_AND_FRAMING_BYTES;
         if (bytes > META_PAYLOAD_MAX) {
             break;
         }
-        policy_record_put(&c, vhost, p, broker_level(b));
+        if (d->all[i]->is_removed) {
+            policy_record_delete(&c, vhost, p);
+        } else {
+            policy_record_put(&c, vhost, p, broker_level(b));
+        }
     }
     policy_version_raise(&c, span_str(vhost));
     struct op *op = op_create(b, NULL, span_str(""), done, ctx);

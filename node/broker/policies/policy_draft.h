@@ -15,7 +15,7 @@ void policy_draft_destroy(struct policy_draft *d);
 
 // Copies the policy, which replaces any of the same name and kind.
 void policy_draft_put(struct policy_draft *d, const struct broker_policy *p);
-// Takes the policy out of all matches, if the draft has it. policy_draft_commit does not delete it.
+// Takes the policy out of all matches, if the draft has it.
 void policy_draft_remove(struct policy_draft *d, const char *name, bool is_operator);
 uint32_t policy_draft_changes(const struct policy_draft *d);  // How many of those have made a difference.
 // Whether the draft has changed or removed the policy of that name and kind. `p` may be NULL.
@@ -34,8 +34,8 @@ const struct broker_policy *policy_draft_next_tied(struct policy_draft *d, struc
                                                    const enum queue_type *type, struct span name,
                                                    const struct broker_policy *after);
 
-// Writes the changed policies with one command, so that no queue sees some of them without the others. They
-// must have passed broker_policy_check. It leaves out those that the cluster's level does not allow, and
-// those of the lowest priority if there are too many for a command.
+// Writes the changed policies and deletes the removed ones with one command, so that no queue sees some of
+// that without the rest. They must have passed broker_policy_check. It leaves out those that the cluster's
+// level does not allow, and those of the lowest priority if there are too many for a command.
 void policy_draft_commit(struct policy_draft *d, struct broker *b, const char *vhost, broker_done_fn *done,
                          void *ctx);

@@ -7,6 +7,9 @@
 
 // The global parameter that holds the digest of what was last imported with "skip if unchanged".
 #define DEFINITIONS_DIGEST "imported_definition_hash"
+// The global parameter that holds when the last good backup was taken, in seconds since 1970. Every release
+// leaves a name with this prefix out of an import.
+#define DEFINITIONS_LAST_BACKUP "internal_last_backup"
 // A plan sets this field of an entry that takes the place of an existing object. In the definitions of a
 // backup, such a queue or exchange is judged as if the existing one had been deleted.
 #define DEFINITIONS_REPLACES "is_replacement"
@@ -69,13 +72,16 @@ struct mgmt_request;
 // definitions_input.c: the definitions that come with a request, parsed and prepared.
 struct definitions_input {
     const char *vhost;  // As for definitions_prepare.
-    bool is_backup, wants_digest;
+    bool is_backup, wants_digest, wants_given;
     json_t *document;  // NULL if the definitions are refused, for the reason in `why`.
     json_t *warnings;
     json_t *digest;  // Of the document as it came, if that is wanted and it could be parsed.
+    // If that is wanted, the sections that the document came with. They share their entries with it, and keep
+    // those that it loses.
+    json_t *given;
     struct buf why;
 };
-// Reads the first three fields of `in` and sets the others.
+// Reads the first four fields of `in` and sets the others.
 void definitions_input_read(struct mgmt_request *r, struct definitions_input *in, void (*done)(void *ctx),
                             void *ctx);
 void definitions_input_deinit(struct mgmt *c, struct definitions_input *in);

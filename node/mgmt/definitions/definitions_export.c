@@ -187,7 +187,8 @@ static void add_global_parameters(struct export *e, json_t *section)
     for (size_t i = 0; i < json_array_size(all); i++) {
         json_t *entry = json_array_get(all, i);
         const char *name = json_string_value(json_object_get(entry, "name"));
-        if (strcmp(name, DEFINITIONS_DIGEST) != 0 && strcmp(name, LEVEL_HOLD_PARAMETER) != 0) {
+        if (strcmp(name, DEFINITIONS_DIGEST) != 0 && strcmp(name, LEVEL_HOLD_PARAMETER) != 0 &&
+            strcmp(name, DEFINITIONS_LAST_BACKUP) != 0) {
             json_array_append(section, entry);
         }
     }

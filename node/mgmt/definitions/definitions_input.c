@@ -45,6 +45,11 @@ static bool prepare(struct definitions_input *in)
         return false;
     }
     in->digest = in->wants_digest ? digest_of(in->document, in->vhost) : NULL;
+    in->given = in->wants_given ? json_object() : NULL;
+    for (int s = 0; in->given && s < SECTIONS; s++) {
+        const char *key = definitions_sections[s].key;
+        json_object_set_new(in->given, key, json_copy(entry_field(in->document, key)));
+    }
     return in->is_backup ? definitions_prepare_backup(in->document, in->warnings, &in->why)
                          : definitions_prepare(in->document, in->vhost, in->warnings, &in->why);
 }
@@ -94,6 +99,7 @@ void definitions_input_deinit(struct mgmt *c, struct definitions_input *in)
 {
     mgmt_release(c, in->document);
     mgmt_release(c, in->warnings);
+    mgmt_release(c, in->given);
     json_decref(in->digest);
     buf_deinit(&in->why);
 }

@@ -72,6 +72,8 @@ entry_put_fn entry_put_parameter, entry_put_global_parameter;
 // The result points into the entry and into `definition`, which must start empty.
 MUST_USE bool entry_read_policy(json_t *entry, bool is_parameter, struct broker_policy *p,
                                 struct buf *definition);
+// Reads the priority of a policy, which is 0 if `value` is NULL. Returns false if it is no integer.
+MUST_USE bool entry_priority(json_t *value, int64_t *out);
 // Whether a parameter of that component is a policy or an operator policy.
 bool entry_names_policy(const char *component, bool *is_operator);
 // Deletes a runtime parameter that is no policy. Returns false if none can have that component and name.

@@ -363,7 +363,7 @@ bool entry_put_topic_permission(struct entry_put *put, json_t *entry)
 
 // ---- policies ----
 
-static bool read_priority(json_t *value, int64_t *out, struct buf *why)
+bool entry_priority(json_t *value, int64_t *out)
 {
     const double real = json_real_value(value);  // Some generators write every number as 1.0.
     if (json_is_real(value) && real > -0x1p53 && real < 0x1p53 && real == (double)(int64_t)real) {
@@ -374,7 +374,12 @@ static bool read_priority(json_t *value, int64_t *out, struct buf *why)
     char *end = NULL;
     errno = 0;
     *out = text ? strtoll(text, &end, 10) : json_integer_value(value);
-    const bool ok = text ? errno == 0 && end != text && *end == '\0' : !value || json_is_integer(value);
+    return text ? errno == 0 && end != text && *end == '\0' : !value || json_is_integer(value);
+}
+
+static bool read_priority(json_t *value, int64_t *out, struct buf *why)
+{
+    const bool ok = entry_priority(value, out);
     if (!ok) {
         buf_printf(why, "the priority must be an integer");
     }

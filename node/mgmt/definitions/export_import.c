@@ -14,6 +14,7 @@
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/definitions/old_vhosts.h"
+#include "node/mgmt/definitions/plan_import.h"
 #include "node/mgmt/definitions/policy_effects.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/fields.h"
@@ -40,6 +41,9 @@ struct import {
     struct growth growth;
     enum rc rc;  // Of the first failure, which `why` explains.
     struct buf why;
+    // Set if a plan is carried out, which then owns `input` and `effects`, and answers.
+    planning_written_fn *written;
+    void *ctx;
 };
 
 // One entry that is being written.
@@ -112,6 +116,12 @@ static void answer_ok(void *ctx)
 
 static void finish(struct import *im)
 {
+    if (im->written) {
+        im->written(im->ctx, im->rc, buf_span(&im->why));
+        buf_deinit(&im->why);
+        free(im);
+        return;
+    }
     if (im->rc == RC_OK) {
         mgmt_offload(im->mgmt, im->request->op->name, log_warnings, answer_ok, im);
         return;
@@ -264,7 +274,9 @@ static bool commit_drafts(struct import *im)
             break;
         }
         struct broker_vhost *v = broker_vhost_find(im->mgmt->broker, name);
-        if (v && broker_vhost_queue_count(v) > 0 && policy_draft_changes(d) > 1) {
+        // A plan may also remove a policy, under which no new queue is to be created.
+        if (v && (im->written ? policy_draft_changes(d) > 0
+                              : broker_vhost_queue_count(v) > 0 && policy_draft_changes(d) > 1)) {
             request_act(im->request);
             policy_draft_commit(d, im->mgmt->broker, broker_vhost_info(v)->name, on_draft_committed, im);
             mgmt_act_no_more(im->mgmt);
@@ -311,6 +323,19 @@ static void advance(struct import *im)
     } else {
         finish(im);
     }
+}
+
+void planning_write(struct planning *p, planning_written_fn *written, void *ctx)
+{
+    struct import *im = mem_alloc(sizeof(*im));
+    *im = (struct import){.mgmt = p->request->mgmt,
+                          .request = p->request,
+                          .input = p->input,
+                          .effects = p->effects,
+                          .written = written,
+                          .ctx = ctx};
+    old_vhosts_apply(im->mgmt->broker, im->input.document);
+    advance(im);
 }
 
 // Returns false if it has answered.

@@ -1,114 +1,102 @@
 // SPDX-License-Identifier: Apache-2.0
-// plan_import: says what importing the definitions in the request's body would do, and changes nothing.
+// The steps of a plan (plan_import.h), and the operation plan_import, which answers with one.
 //
-// The answer's object has "document", which is what is left to import, "warnings" from definitions_prepare,
-// "findings", and the "changes", "cuts", "risks" and "queues" of policy_effects.h. A finding has a "section",
-// an "entry" and one of "unsupported" (the reason), "skipped" (likewise) and "differs" (a field) with
-// "is_replaced". Only with --overwrite does the document keep entries that differ. With --backup, the rules
-// of a restore apply. If the request has "is_compared", its sender has already removed what exists.
+// The answer's object has "document", "warnings" and "findings", and the "changes", "cuts", "risks" and
+// "queues" of policy_effects.h. Only with --overwrite does the document keep entries that differ. With
+// --backup, the rules of a restore apply. If the request has "is_compared", its sender has already removed
+// what exists.
+#include "node/mgmt/definitions/plan_import.h"
 #include "node/base/slice.h"
+#include "node/broker/policies/compatibility.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions_diff.h"
-#include "node/mgmt/definitions/policy_effects.h"
+#include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
-#include <uv.h>
 
-struct planning {
-    struct mgmt_request *request;
-    struct definitions_input input;
-    json_t *existing, *findings;
-    json_t *queues;  // All of the document, also those that exist.
-    struct policy_effects effects;
-    const struct node_config *config;
-    bool overwrites;
-    bool is_slow;    // Comparing passwords may take a slow hash for each user.
-    uv_work_t work;  // For such a comparison.
-};
+static void add_finding(struct planning *p, enum definitions_section s, json_t *entry, const char *kind,
+                        struct span why)
+{
+    json_array_append_new(p->findings, json_pack("{s:s, s:O, s:o}", "section", definitions_sections[s].key,
+                                                 "entry", entry, kind, json_span(why)));
+}
 
 static void on_unsupported(void *ctx, enum definitions_section s, json_t *entry, struct span why)
 {
     struct planning *p = ctx;
-    json_array_append_new(p->findings, json_pack("{s:s, s:O, s:o}", "section", definitions_sections[s].key,
-                                                 "entry", entry, "unsupported", json_span(why)));
+    // An import passes over such a queue, and only a migration has to stop for it.
+    const bool is_passed = p->is_for_apply && s == SECTION_QUEUES &&
+                           json_is_false(json_object_get(entry, "durable")) &&
+                           broker_denies_transient_queues(p->mgmt->broker);
+    add_finding(p, s, entry, is_passed ? "skipped" : "unsupported", why);
 }
 
 static void on_skipped(void *ctx, enum definitions_section s, json_t *entry, struct span why)
 {
-    struct planning *p = ctx;
-    json_array_append_new(p->findings, json_pack("{s:s, s:O, s:o}", "section", definitions_sections[s].key,
-                                                 "entry", entry, "skipped", json_span(why)));
+    add_finding(ctx, s, entry, "skipped", why);
 }
 
-static bool on_differs(void *ctx, enum definitions_section s, json_t *entry, const char *field)
+static bool on_differs(void *ctx, enum definitions_section s, json_t *entry, json_t *existing,
+                       const char *field)
 {
     struct planning *p = ctx;
     // Replacing a queue or an exchange would delete its messages or bindings.
     const bool is_replaced = p->overwrites && s != SECTION_QUEUES && s != SECTION_EXCHANGES;
     json_array_append_new(p->findings,
-                          json_pack("{s:s, s:O, s:s, s:b}", "section", definitions_sections[s].key, "entry",
-                                    entry, "differs", field, "is_replaced", is_replaced));
+                          json_pack("{s:s, s:O, s:s, s:b, s:o*}", "section", definitions_sections[s].key,
+                                    "entry", entry, "differs", field, "is_replaced", is_replaced, "fields",
+                                    p->is_for_apply ? definitions_changes(s, entry, existing) : NULL));
     json_object_set_new(entry, DEFINITIONS_REPLACES, json_boolean(is_replaced));
+    if (p->is_for_apply) {
+        drift_complete_entry(s, entry, existing);
+    }
     return is_replaced;
 }
 
-static void end_planning(void *ctx)
+static void end(void *ctx)
 {
     struct planning *p = ctx;
     struct definitions_input *in = &p->input;
-    struct mgmt *c = p->request->mgmt;
-    if (in->document) {
-        mgmt_object(p->request,
-                    json_pack("{s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "document", in->document, "warnings",
-                              in->warnings, "findings", p->findings, "changes", p->effects.changes, "cuts",
-                              p->effects.cuts, "risks", p->effects.risks, "queues", p->effects.queues));
-        in->document = in->warnings = NULL;  // They have left with the answer.
-        p->effects.changes = p->effects.cuts = p->effects.risks = p->effects.queues = json_null();
-    } else {
+    if (!in->document) {
         mgmt_fail(p->request, RC_INVALID, EXIT_DATAERR, "the definitions cannot be read: %.*s",
                   SPAN_TEXT(buf_span(&in->why)));
     }
-    policy_effects_deinit(&p->effects, c);
-    definitions_input_deinit(c, in);
-    free(p);
-}
-
-// Runs on the management thread.
-static void compact(void *ctx)
-{
-    struct planning *p = ctx;
-    definitions_compact(p->input.document);
-    for (size_t i = 0; i < json_array_size(p->findings); i++) {
-        entry_forget_bytes(json_object_get(json_array_get(p->findings, i), "entry"));
-    }
-    json_decref(p->queues);
-}
-
-static void on_effects(void *ctx)
-{
-    struct planning *p = ctx;
-    mgmt_offload(p->request->mgmt, "plan_import", compact, end_planning, p);
+    p->done(p, in->document != NULL);
 }
 
 static void on_checked(void *ctx)
 {
     struct planning *p = ctx;
-    const struct policy_effects_query query = {
-        .document = p->input.document, .wants_changes = true, .planned_queues = p->queues};
-    policy_effects_find(&p->effects, p->request, &query, on_effects, p);
+    const struct policy_effects_query query = {.document = p->input.document,
+                                               .pruned = json_object_get(p->drift.pruned, "policies"),
+                                               .updates = p->is_for_apply ? &p->updates : NULL,
+                                               .wants_changes = true,
+                                               .planned_queues = p->is_for_apply ? NULL : p->queues};
+    policy_effects_find(&p->effects, p->request, &query, end, p);
+}
+
+static void plan_updates(void *ctx)
+{
+    struct planning *p = ctx;
+    planned_updates_find(&p->updates, p->mgmt, p->findings, json_object_get(p->drift.pruned, "bindings"),
+                         on_checked, p);
 }
 
 static void on_compared(void *ctx)
 {
     struct planning *p = ctx;
-    definitions_check(&(struct definitions_check){.links = entry_link_context(p->request->mgmt),
-                                                  .broker = p->request->mgmt->broker,
+    if (!p->input.document) {
+        end(p);
+        return;
+    }
+    definitions_check(&(struct definitions_check){.links = entry_link_context(p->mgmt),
+                                                  .broker = p->mgmt->broker,
                                                   .document = p->input.document,
                                                   .is_backup = p->input.is_backup,
                                                   .refused = on_unsupported,
                                                   .skipped = on_skipped,
-                                                  .done = on_checked,
+                                                  .done = p->is_for_apply ? plan_updates : on_checked,
                                                   .ctx = p});
 }
 
@@ -135,6 +123,10 @@ static void ignore_salt(struct planning *p, const char *name, const char *passwo
 
 static void compare(struct planning *p)
 {
+    if (p->is_for_apply && !drift_find(&p->drift, &p->input, p->existing)) {
+        json_decref(p->input.document);
+        p->input.document = NULL;
+    }
     p->findings = json_array();
     p->queues = json_array();
     json_array_extend(p->queues, json_object_get(p->input.document, "queues"));
@@ -183,8 +175,7 @@ static void finish_comparing(void *ctx)
 {
     struct planning *p = ctx;
     if (p->is_slow) {
-        const int rc =
-            uv_queue_work(p->request->mgmt->config.loop, &p->work, compare_in_pool, on_compared_in_pool);
+        const int rc = uv_queue_work(p->mgmt->config.loop, &p->work, compare_in_pool, on_compared_in_pool);
         assert(rc == 0);
     } else {
         on_compared(p);
@@ -194,7 +185,7 @@ static void finish_comparing(void *ctx)
 static void compare_with(struct planning *p, json_t *existing)
 {
     p->existing = existing;
-    mgmt_offload(p->request->mgmt, "plan_import", compare_unless_slow, finish_comparing, p);
+    mgmt_offload(p->mgmt, "plan_import", compare_unless_slow, finish_comparing, p);
 }
 
 static void on_exported(void *ctx, json_t *document, size_t left_out)
@@ -204,22 +195,106 @@ static void on_exported(void *ctx, json_t *document, size_t left_out)
     if (document) {
         compare_with(p, document);
     } else {
-        mgmt_release(p->request->mgmt, p->input.document);
+        mgmt_release(p->mgmt, p->input.document);
         p->input.document = NULL;
         buf_printf(&p->input.why, "the node has too little free memory to compare the file with what exists");
-        end_planning(p);
+        end(p);
     }
+}
+
+static void export_existing(void *ctx)
+{
+    struct planning *p = ctx;
+    definitions_export(p->mgmt, NULL, on_exported, p);
+}
+
+// An entry without a type is for any queue that a declaration without one accepts. It gets the type that it
+// stands for if the queue that exists is no such queue.
+static bool type_next_queue(void *ctx)
+{
+    struct planning *p = ctx;
+    json_t *entry = json_array_get(json_object_get(p->input.document, "queues"), p->next_queue++);
+    struct broker_vhost *v = broker_vhost_find(p->mgmt->broker, span_str(text_at(entry, "vhost")));
+    const struct broker_queue *q = v ? broker_queue_find(v, span_str(text_at(entry, "name"))) : NULL;
+    if (q && q->is_durable && !q->is_auto_delete && !entry_field(entry, "type") &&
+        !entry_field(entry_field(entry, "arguments"), "x-queue-type")) {
+        const char *type = entry_default_type(entry, v, broker_vhost_queue_type(v));
+        if (strcmp(type, queue_type_name(q->type)) != 0) {
+            json_object_set_new(entry, "type", json_string(type));
+        }
+    }
+    return entry != NULL;
 }
 
 static void on_read(void *ctx)
 {
     struct planning *p = ctx;
     if (!p->input.document) {
-        end_planning(p);
-    } else if (json_is_true(json_object_get(p->request->request, "is_compared"))) {
+        end(p);
+    } else if (!p->is_for_apply && flag_at(p->request->request, "is_compared")) {
         compare_with(p, NULL);
     } else {
-        definitions_export(p->request->mgmt, NULL, on_exported, p);
+        slice_start("plan_import", type_next_queue, export_existing, p);
+    }
+}
+
+void planning_start(struct planning *p)
+{
+    p->mgmt = p->request->mgmt;
+    p->config = p->mgmt->config.settings;
+    p->input.vhost = request_option(p->request, "vhost", NULL);
+    p->input.wants_given = p->is_for_apply;
+    planned_updates_init(&p->updates);
+    definitions_input_read(p->request, &p->input, on_read, p);
+}
+
+void planning_deinit(struct planning *p)
+{
+    struct mgmt *c = p->mgmt;
+    planned_updates_deinit(&p->updates);
+    policy_effects_deinit(&p->effects, c);
+    definitions_input_deinit(c, &p->input);
+    mgmt_release(c, p->drift.extras);
+    mgmt_release(c, p->drift.pruned);
+    mgmt_release(c, p->findings);
+    mgmt_release(c, p->queues);
+}
+
+// ---- plan_import ----
+
+// Runs on the management thread.
+static void compact(void *ctx)
+{
+    struct planning *p = ctx;
+    definitions_compact(p->input.document);
+    for (size_t i = 0; i < json_array_size(p->findings); i++) {
+        entry_forget_bytes(json_object_get(json_array_get(p->findings, i), "entry"));
+    }
+    json_decref(p->queues);
+    p->queues = NULL;
+}
+
+static void answer_with_plan(void *ctx)
+{
+    struct planning *p = ctx;
+    struct definitions_input *in = &p->input;
+    mgmt_object(p->request,
+                json_pack("{s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "document", in->document, "warnings",
+                          in->warnings, "findings", p->findings, "changes", p->effects.changes, "cuts",
+                          p->effects.cuts, "risks", p->effects.risks, "queues", p->effects.queues));
+    in->document = in->warnings = p->findings = NULL;  // They have left with the answer.
+    p->effects.changes = p->effects.cuts = p->effects.risks = p->effects.queues = json_null();
+    planning_deinit(p);
+    free(p);
+}
+
+static void on_planned(struct planning *p, bool is_made)
+{
+    if (is_made) {
+        mgmt_offload(p->mgmt, "plan_import", compact, answer_with_plan, p);
+    } else {
+        planning_deinit(p);
+        free(p);
     }
 }
 
@@ -227,11 +302,10 @@ static void plan_import(struct mgmt_request *r)
 {
     struct planning *p = mem_alloc(sizeof(*p));
     *p = (struct planning){.request = r,
-                           .input.vhost = request_option(r, "vhost", NULL),
                            .input.is_backup = request_flag(r, "backup"),
-                           .config = r->mgmt->config.settings,
-                           .overwrites = request_flag(r, "overwrite")};
-    definitions_input_read(r, &p->input, on_read, p);
+                           .overwrites = request_flag(r, "overwrite"),
+                           .done = on_planned};
+    planning_start(p);
 }
 
 static const struct mgmt_op ops[] = {

@@ -5,6 +5,7 @@
 #include "node/base/balance.h"
 #include "node/base/escape.h"
 #include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/planned_updates.h"
 #include "node/mgmt/definitions/queue_loss.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/listing.h"
@@ -20,11 +21,11 @@ struct search {
     struct policy_effects *effects;
     struct mgmt_request *request;
     struct policy_effects_query query;
-    size_t next_policy, next_queue;
+    size_t next_policy, next_pruned, next_queue;
     struct map replaced;  // The groups of the queues that are deleted first.
     struct map affected;  // The groups of the queues that could lose something.
     uint64_t last_affected;
-    // The vhost that is being visited, and its policies.
+    // The vhost that is being visited, and its policies if any of them change.
     struct broker_vhost *vhost;
     struct span vhost_name;
     struct policy_draft *draft;
@@ -124,12 +125,56 @@ static void note_change(struct search *s, struct span name, const struct compari
 static const struct broker_policy *find_cause(struct search *s, const struct comparison *c,
                                               struct queue_change change, const uint64_t *figures)
 {
+    if (!s->draft) {
+        return NULL;
+    }
     change.operator_policy = c->old[1];
     struct queue_loss by_policy = queue_loss_of(&change, figures);
     const bool is_operator = !by_policy.removes;
     queue_loss_deinit(&by_policy);
     return policy_draft_has_changed(s->draft, c->new[is_operator]) ? c->new[is_operator]
                                                                    : c->old[is_operator];
+}
+
+static struct planned_update *update_of(const struct search *s, const struct broker_queue *q)
+{
+    return s->query.updates ? map_get(&s->query.updates->by_group, q->target->group) : NULL;
+}
+
+// Arguments and policies are written one after the other. This gives the state in between.
+static struct queue_change halfway(const struct queue_change *change, bool is_early)
+{
+    struct queue_change half = queue_change_none(change->broker, change->vhost, change->queue);
+    if (is_early) {
+        half.arguments = change->arguments;
+    } else {
+        half.policy = change->policy;
+        half.operator_policy = change->operator_policy;
+    }
+    return half;
+}
+
+static bool may_lose(struct queue_change change)
+{
+    struct queue_loss worst = queue_loss_of(&change, NULL);
+    queue_loss_deinit(&worst);
+    return worst.removes || worst.exposes_dead_letters;
+}
+
+// Gives the loss of the change, or that of the state halfway if it is greater.
+static struct queue_loss loss_of(const struct search *s, const struct queue_change *change,
+                                 const uint64_t *figures)
+{
+    struct queue_loss loss = queue_loss_of(change, figures);
+    const struct planned_update *update = update_of(s, change->queue);
+    if (!update || !s->draft) {
+        return loss;
+    }
+    const struct queue_change half = halfway(change, update->is_early);
+    struct queue_loss passing = queue_loss_of(&half, figures);
+    const bool is_greater = passing.removes && (!loss.removes || passing.messages > loss.messages);
+    queue_loss_deinit(is_greater ? &loss : &passing);
+    return is_greater ? passing : loss;
 }
 
 static void note_loss(struct search *s, const struct comparison *c, const struct queue_change *change)
@@ -139,10 +184,12 @@ static void note_loss(struct search *s, const struct comparison *c, const struct
         queue_stats_get(s->stats, change->queue->target->group, &stats);
     }
     const uint64_t *figures = stats.leader_node != 0 ? stats.values : NULL;
-    struct queue_loss loss = queue_loss_of(change, figures);
+    struct queue_loss loss = loss_of(s, change, figures);
     struct buf detail = {0};
-    queue_loss_put_detail(&loss, &detail);
-    if (loss.removes) {
+    // As in update_queue, new arguments that expose dead letters count as a loss.
+    const bool is_exposed = !loss.removes && loss.exposes_dead_letters && update_of(s, change->queue);
+    (is_exposed ? queue_loss_put_sentences : queue_loss_put_detail)(&loss, &detail);
+    if (loss.removes || is_exposed) {
         const struct broker_policy *cause = find_cause(s, c, *change, figures);
         s->effects->messages += loss.messages;
         json_t *cut = add_effect(s, s->effects->cuts, change->queue->name, &detail);
@@ -162,18 +209,27 @@ static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
     s->vhost = v;
     s->vhost_name = name;
     s->draft = map_get_bytes(&s->effects->policies.drafts, name);
-    return s->draft && policy_draft_changes(s->draft) > 0;
+    s->draft = s->draft && policy_draft_changes(s->draft) > 0 ? s->draft : NULL;
+    return s->draft || (s->query.updates && map_get_bytes(&s->query.updates->vhosts, name));
 }
 
 static void visit_exchange(void *ctx, const struct broker_exchange *x)
 {
     struct search *s = ctx;
+    if (!s->draft) {
+        return;
+    }
     const struct comparison c = {
         .old = {broker_exchange_policy(x)},
         .new = {policy_draft_match(s->draft, &s->effects->policies.matcher, NULL, x->name, false)}};
     if (x->name.len > 0) {
         note_change(s, x->name, &c, NULL);
     }
+}
+
+static const struct map *unbound_of(const struct search *s)
+{
+    return s->query.updates && map_count(&s->query.updates->unbound) > 0 ? &s->query.updates->unbound : NULL;
 }
 
 // Whether the first walk has to compare the queue.
@@ -183,7 +239,10 @@ static bool is_touched(struct search *s, const struct broker_queue *q)
         s->effects->is_incomplete = true;
         return false;
     }
-    return !map_get(&s->replaced, q->target->group) &&
+    if (update_of(s, q) || unbound_of(s)) {
+        return true;
+    }
+    return s->draft && !map_get(&s->replaced, q->target->group) &&
            (policy_draft_has_changed(s->draft, broker_queue_policy(q, false)) ||
             policy_draft_has_changed(s->draft, broker_queue_policy(q, true)) ||
             policy_draft_change_matches(s->draft, &s->effects->policies.matcher, q->type, q->name));
@@ -199,17 +258,25 @@ static void visit_queue(void *ctx, const struct broker_queue *q)
     struct comparison c;
     for (int kind = 0; kind < 2; kind++) {
         c.old[kind] = broker_queue_policy(q, kind);
-        c.new[kind] = policy_draft_match(s->draft, &s->effects->policies.matcher, &type, q->name, kind);
+        c.new[kind] = s->draft
+                          ? policy_draft_match(s->draft, &s->effects->policies.matcher, &type, q->name, kind)
+                          : c.old[kind];
     }
     struct queue_change change = queue_change_none(s->request->mgmt->broker, s->vhost, q);
     change.policy = c.new[0];
     change.operator_policy = c.new[1];
+    change.unbound = unbound_of(s);
+    struct planned_update *update = update_of(s, q);
+    change.arguments = update ? buf_span(&update->after) : change.arguments;
     if (s->is_judging) {
         note_loss(s, &c, &change);
         return;
     }
+    if (update) {
+        update->is_early = may_lose(halfway(&change, false)) && !may_lose(halfway(&change, true));
+    }
     struct queue_loss worst = queue_loss_of(&change, NULL);
-    if (!queue_loss_is_empty(&worst)) {
+    if (!queue_loss_is_empty(&worst) || (update && may_lose(halfway(&change, update->is_early)))) {
         s->last_affected = q->target->group;
         map_put(&s->affected, q->target->group, s);
     }
@@ -287,6 +354,13 @@ static bool read_next_entry(void *ctx)
     struct search *s = ctx;
     if (planned_policies_add(&s->effects->policies, s->query.document, s->next_policy)) {
         s->next_policy++;
+        return true;
+    }
+    json_t *pruned = json_array_get(s->query.pruned, s->next_pruned);
+    if (pruned) {
+        planned_policies_remove(&s->effects->policies, text_at(pruned, "vhost"), text_at(pruned, "name"),
+                                false);
+        s->next_pruned++;
         return true;
     }
     json_t *entry = json_array_get(s->query.planned_queues, s->next_queue++);

@@ -6,6 +6,7 @@
 
 struct mgmt;
 struct mgmt_request;
+struct planned_updates;
 
 // Everything that it points to must live until the search is done.
 struct policy_effects_query {
@@ -15,6 +16,8 @@ struct policy_effects_query {
         const char *vhost, *name;
         bool is_operator;
     } deleted;
+    json_t *pruned;                   // The entries of further policies that are deleted, or NULL.
+    struct planned_updates *updates;  // What else changes for queues, or NULL. The search sets `is_early`.
     bool wants_changes;
     json_t *planned_queues;  // The entries of the queues of an import's plan, or NULL.
 };

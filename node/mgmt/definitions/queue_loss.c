@@ -28,6 +28,7 @@ struct comparison {
     struct side before, after;
     const uint64_t *figures;  // May be NULL.
     uint64_t backlog;         // The messages that are not dead letters.
+    bool loses_target;        // A queue that its dead letters reach loses a binding.
     bool has_reach;           // `reach` has been worked out.
     enum reach reach;
     bool is_by_failures;  // A delivery limit removes some.
@@ -126,6 +127,25 @@ static enum reach find_reach(const struct queue_change *c, const struct queue_se
     return !is_complete || has_other_queue(&any, c->queue) ? REACHES_BY_SOME_KEYS : REACHES_NO_QUEUE;
 }
 
+// Routing cannot leave a binding out, so any binding of a target counts as the one that dead letters take.
+static bool loses_target(const struct queue_change *c, const struct queue_settings *s)
+{
+    const struct broker_exchange *x = broker_exchange_find(c->vhost, s->dead_letter_exchange);
+    if (!x || x->name.len == 0) {
+        return false;
+    }
+    struct broker_route route = {0};
+    if (s->has_dead_letter_key) {
+        broker_route(c->broker, c->vhost, x, &s->dead_letter_key, 1, span_str(""), span_str(""), NULL,
+                     &route);
+    }
+    bool loses = !route.is_cacheable && !broker_route_any(c->broker, x, &route);
+    for (uint32_t i = 0; !loses && i < route.count; i++) {
+        loses = route.queues[i] != c->queue && map_get(c->unbound, route.queues[i]->target->group);
+    }
+    return loses;
+}
+
 // Routing has a cost, so it is done only when a rule asks.
 static enum reach reach_of(struct comparison *c)
 {
@@ -133,6 +153,7 @@ static enum reach reach_of(struct comparison *c)
         c->has_reach = true;
         c->reach = c->after.holding == HOLDS_NOTHING ? REACHES_NO_EXCHANGE
                                                      : find_reach(c->change, &c->after.settings);
+        c->reach = c->loses_target && c->reach == REACHES_A_QUEUE ? REACHES_BY_SOME_KEYS : c->reach;
     }
     return c->reach;
 }
@@ -145,7 +166,7 @@ static bool can_drop_dead_letters(struct comparison *c)
 static bool changes_route(const struct comparison *c)
 {
     const struct queue_settings *before = &c->before.settings, *after = &c->after.settings;
-    return (c->before.holding == HOLDS_NOTHING) != (c->after.holding == HOLDS_NOTHING) ||
+    return c->loses_target || (c->before.holding == HOLDS_NOTHING) != (c->after.holding == HOLDS_NOTHING) ||
            !span_equal(before->dead_letter_exchange, after->dead_letter_exchange) ||
            before->has_dead_letter_key != after->has_dead_letter_key ||
            !span_equal(before->dead_letter_key, after->dead_letter_key);
@@ -325,7 +346,8 @@ static void describe_route(struct comparison *c)
     const struct span exchange = c->after.settings.dead_letter_exchange;
     if (reach_of(c) != REACHES_A_QUEUE) {
         buf_printf(remark(c), "The dead-letter exchange '%s' %s, and a dead letter without a route %s.",
-                   escape_name(exchange).text, faults[reach_of(c)],
+                   escape_name(exchange).text,
+                   c->loses_target ? "leads to a queue that loses a binding" : faults[reach_of(c)],
                    c->after.holding == HOLDS_UNTIL_DELIVERED ? "waits" : "is dropped");
     } else if (is_new && c->before.holding != HOLDS_NOTHING) {
         buf_printf(remark(c), "Dead letters take another route, through the exchange '%s'.",
@@ -404,6 +426,8 @@ struct queue_loss queue_loss_of(const struct queue_change *change, const uint64_
     c.backlog = figures ? queue_backlog_of(figures).messages : 0;
     side_init(&c.before, &now, c.level);
     side_init(&c.after, change, c.level);
+    c.loses_target =
+        change->unbound && c.after.holding != HOLDS_NOTHING && loses_target(change, &c.after.settings);
     c.loss = (struct queue_loss){.before = queue_limits_of(change->queue->type, &c.before.settings),
                                  .after = queue_limits_of(change->queue->type, &c.after.settings),
                                  .stops_keeping = c.before.keeps && !c.after.keeps,

@@ -4,6 +4,7 @@
 //
 // Thread: worker 0.
 #pragma once
+#include "node/base/map.h"
 #include "node/mgmt/definitions/queue_limits.h"
 #include "node/queue/figures.h"
 #include <jansson.h>
@@ -20,6 +21,7 @@ struct queue_change {
     const struct broker_queue *queue;
     struct span arguments;
     const struct broker_policy *policy, *operator_policy;  // Either may be NULL.
+    const struct map *unbound;  // The groups of the queues that lose a binding, or NULL.
 };
 // The change that leaves the queue as it is. The caller then sets what differs.
 struct queue_change queue_change_none(struct broker *b, struct broker_vhost *v, const struct broker_queue *q);

@@ -221,6 +221,25 @@ static json_t *rebalance(struct target *t)
     return ask(t);
 }
 
+// The dry run of apply_definitions goes under a name of its own, for the same reason.
+static json_t *compare_definitions(struct target *t)
+{
+    const struct command *c = t->command;
+    if (c->is_dry_run && strcmp(c->verb, "apply_definitions") == 0) {
+        json_object_set_new(c->request, "verb", json_string("plan_apply_definitions"));
+    }
+    json_t *answer = ask(t);
+    if (answer_exit(answer) != EXIT_USAGE ||
+        !span_starts_with(span_str(text_at(answer, "error")), "Command '")) {
+        return answer;
+    }
+    json_decref(answer);
+    return cli_error(EXIT_UNAVAILABLE,
+                     "the node runs an earlier version of Warren, which does not have %s. Ask a node that "
+                     "has been upgraded",
+                     c->verb);
+}
+
 static json_t *recover_standby(struct target *t)
 {
     interrupt_exit_with(
@@ -445,6 +464,8 @@ json_t *local_verbs_run(struct target *t)
         {"wait", wait_for_process},
         {"join_cluster", join_cluster},
         {"rebalance", rebalance},
+        {"diff_definitions", compare_definitions},
+        {"apply_definitions", compare_definitions},
         {"rolling_restart", rolling_restart_run},
         {"recover_standby", recover_standby},
         {"promote_standby", promote_standby},

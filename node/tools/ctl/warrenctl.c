@@ -256,7 +256,8 @@ static json_t *run_on_node(struct command *c)
         target_deinit(&t);
         return answer;
     }
-    if (c->is_dry_run && !mgmt_has_word("restore rolling_restart", c->verb)) {  // These make their own reports.
+    static const char with_own_report[] = "restore rolling_restart diff_definitions apply_definitions";
+    if (c->is_dry_run && !mgmt_has_word(with_own_report, c->verb)) {
         answer = dry_run(&t);
     } else if (mgmt_has_word("top observer", c->verb)) {
         answer = top_run(&t);

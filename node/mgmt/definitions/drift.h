@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+// What a cluster has beyond a definitions file, and which of that apply_definitions --prune removes.
+// docs/reference/definitions.md gives the rules. Pure; any thread.
+#pragma once
+#include "node/mgmt/definitions/definitions.h"
+
+// drift_find sets this field of an entry that is temporary and does not exist now, or binds such an object.
+#define DRIFT_IS_TEMPORARY "is_temporary"
+
+struct drift {
+    bool prunes;  // Set by the caller.
+    // What only the cluster has. Each item has a "section" (its number) and an "entry". A policy or binding
+    // that --prune leaves has the reason as "stays".
+    json_t *extras;
+    json_t *pruned;  // A document with the policies and bindings that go. It is empty unless `prunes`.
+};
+
+// `in` has its `given`, and `existing` is an export of the whole cluster. The document loses repeated entries
+// and those of MQTT sessions and federation. Returns false, with the reason in `in->why`, if it has no
+// section or contradicts itself.
+MUST_USE bool drift_find(struct drift *d, struct definitions_input *in, json_t *existing);
+// Makes an entry that differs say what it leaves out, where an import would otherwise keep a difference.
+void drift_complete_entry(enum definitions_section section, json_t *entry, json_t *existing);

@@ -1,0 +1,20 @@
+// SPDX-License-Identifier: Apache-2.0
+// What diff_definitions and apply_definitions tell of a plan, as JSON and as lines for people. No secret is
+// in either. docs/reference/definitions.md describes both. Pure; any thread.
+#pragma once
+#include "node/mgmt/definitions/plan_import.h"
+
+struct drift_report {
+    json_t *object;    // It has "differences", "cuts", "risks" and "warnings".
+    json_t *rows;      // Each has one line.
+    json_t *failures;  // A line for each entry that the cluster would refuse. With any, the rest is empty.
+    size_t changed,
+        kept;          // The objects that apply_definitions changes, and those in which a difference stays.
+    size_t unpruned;   // Those of the kept ones that --prune would remove.
+    size_t temporary;  // The temporary objects that are missing. Only `lists_temporary` puts them in.
+};
+
+// The result shares no value with the plan. The caller releases its three values.
+struct drift_report drift_report_of(const struct planning *p, bool lists_temporary);
+// Appends a line to the rows. Takes `line`.
+void drift_report_add_line(struct drift_report *report, json_t *line);
