@@ -31,7 +31,9 @@ install: all $(if $(filter 1,$(PGO)),pgo)
 	install -m644 -t "$(TO)/share/warren" deploy/systemd/needrestart.conf
 	install -m644 $(B)/console/licenses.txt "$(TO)/share/doc/warren/console-licenses.txt"
 	install -m644 -D deploy/systemd/warren.sysusers "$(TO)/lib/sysusers.d/warren.conf"
-	umask 022; sed 's|@PREFIX@|$(PREFIX)|' deploy/systemd/warren.service.in >"$(DESTDIR)$(UNIT_DIR)/warren.service"
+	umask 022; for unit in warren.service warren-backup.service; do \
+	  sed 's|@PREFIX@|$(PREFIX)|' deploy/systemd/$$unit.in >"$(DESTDIR)$(UNIT_DIR)/$$unit" || exit; done
+	install -m644 -t "$(DESTDIR)$(UNIT_DIR)" deploy/systemd/warren-backup.timer
 	umask 022; $(call manual_page,deploy/man/warren.md,warren,8,a message broker for RabbitMQ clients)
 	umask 022; $(RUN) $(B)/warrenctl help --markdown | $(call manual_page,deploy/man/warrenctl.md -,warrenctl,8,manage a Warren cluster)
 	umask 022; $(call manual_page,docs/reference/configuration.md,warren.conf,5,the configuration of a Warren node)
@@ -51,6 +53,7 @@ uninstall:
 	rm -f "$(TO)/bin/warren" "$(TO)/bin/warrenctl" "$(TO)/bin/warren-perf" "$(TO)/bin/warren-migrate" \
 	  "$(TO)/bin/warren-import" "$(TO)/bin/warren-admin" "$(TO)/lib/sysusers.d/warren.conf" \
 	  "$(DESTDIR)$(UNIT_DIR)/warren.service" "$(TO)/share/man/man8/warren.8" "$(TO)/share/man/man8/warrenctl.8" \
+	  "$(DESTDIR)$(UNIT_DIR)/warren-backup.service" "$(DESTDIR)$(UNIT_DIR)/warren-backup.timer" \
 	  "$(TO)/share/man/man5/warren.conf.5" "$(TO)/share/bash-completion/completions/warrenctl" \
 	  "$(TO)/share/zsh/site-functions/_warrenctl" "$(TO)/share/fish/vendor_completions.d/warrenctl.fish"
 	rm -rf "$(TO)/lib/warren" "$(TO)/share/warren" "$(TO)/share/doc/warren"

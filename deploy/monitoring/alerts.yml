@@ -174,6 +174,15 @@ groups:
         annotations:
           summary: "The standby of vhost {{ $labels.vhost }} is {{ $value | humanizeDuration }} behind."
           description: "`warrenctl standby_status` on the standby has the reason."
+      - alert: WarrenBackupOld
+        expr: time() - max by (job) (warren_last_backup_timestamp_seconds) > 30 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last complete backup was taken {{ $value | humanizeDuration }} ago."
+          description: >-
+            Read the log of the backup's timer or job. If this cluster needs no regular backups, run
+            `warrenctl clear_global_parameter internal_last_backup`.
       - alert: WarrenClusterLinkDown
         expr: max by (job) (warren_doctor_check_findings{check="cluster_link"}) > 0
         for: 3m

@@ -28,6 +28,8 @@ cp -a %{_sourcedir}/root/. %{buildroot}
 /usr/bin/warren*
 /usr/lib/warren
 /usr/lib/systemd/system/warren.service
+/usr/lib/systemd/system/warren-backup.service
+/usr/lib/systemd/system/warren-backup.timer
 /usr/lib/sysusers.d/warren.conf
 /usr/share/bash-completion/completions/warrenctl
 /usr/share/fish/vendor_completions.d/warrenctl.fish
@@ -56,7 +58,7 @@ set -- triggered
 
 # Erasing takes the configuration too, so unlike dpkg's removal it disables the service.
 %preun
-if [ "$1" = 0 ]; then systemctl --no-reload disable warren.service >/dev/null 2>&1 || true; fi
+if [ "$1" = 0 ]; then systemctl --no-reload disable warren.service warren-backup.timer >/dev/null 2>&1 || true; fi
 if [ "$1" = 0 ]; then set -- remove; else set -- upgrade; fi
 %include %{_sourcedir}/prerm
 

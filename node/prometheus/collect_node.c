@@ -13,6 +13,7 @@
 #include "node/cluster/cluster.h"
 #include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/cluster_view.h"
+#include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/health/doctor_metrics.h"
 #include "node/mgmt/health/finding.h"
@@ -86,9 +87,13 @@ static void add_resources(struct scrape *s)
     s->node[NODE_DISK_ALARM] = (c->config.alarms->own & ALARM_DISK) != 0;
     s->node[NODE_UNREACHABLE_PEERS] = cluster.nodes - cluster.nodes_up;
     s->node[NODE_HAS_MAJORITY] = cluster_has_majority(&cluster);
+    s->node[NODE_LAST_BACKUP_S] = ROWS_UNKNOWN;
     if (c->broker && broker_is_loaded(c->broker)) {  // A node that waits for its peers may know no level yet.
         s->node[NODE_LEVEL] = metastore_level(c->metastore, 0);
         s->node[NODE_LEVEL_POSSIBLE] = cluster_level_possible(c);
+        const json_int_t backup_s =
+            json_integer_value(broker_parameter_find(c->broker, DEFINITIONS_LAST_BACKUP));
+        s->node[NODE_LAST_BACKUP_S] = backup_s > 0 ? (uint64_t)backup_s : ROWS_UNKNOWN;
     }
     s->node[NODE_IS_DRAINING] = c->config.is_draining(c->config.ctx);
     const struct slow_report *slowness = &c->config.cluster->slowness.report;

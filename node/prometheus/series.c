@@ -83,6 +83,8 @@ static const struct series all[] = {
     GAUGE("warren_cluster_level_possible", NODE, NODE_LEVEL_POSSIBLE, "node_metrics",
           "The highest level that the programs of all nodes know."),
     GAUGE("warren_maintenance", NODE, NODE_IS_DRAINING, "node_metrics", "1 in maintenance mode."),
+    GAUGE("warren_last_backup_timestamp_seconds", NODE, NODE_LAST_BACKUP_S, "node_metrics",
+          "When the last complete backup of the whole cluster was taken. It is absent before the first."),
     GAUGE("warren_worker_longest_turn_seconds", WORKERS, 0, "node_metrics",
           "The CPU time of the worker's longest loop turn in the last minute."),
     GAUGE("warren_memory_share_used_bytes", BUDGETS, SHARE_USED, "node_metrics",

@@ -52,6 +52,12 @@ def test_the_alert_rules_and_the_dashboard_are_installed(prefix):
     assert files_under(prefix / "share/warren/monitoring") == ["alerts.yml", "dashboard.json"]
 
 
+def test_the_backup_timer_is_installed_and_not_enabled(prefix):
+    units = prefix / "lib/systemd/system"
+    assert files_under(units) == ["warren-backup.service", "warren-backup.timer", "warren.service"]
+    assert f"ExecStart={prefix}/bin/warrenctl backup" in (units / "warren-backup.service").read_text()
+
+
 def test_make_dist_refuses_files_that_differ_from_the_commit(tmp_path):
     run("git", "init", "--quiet", tmp_path)
     (tmp_path / "new.c").touch()
@@ -63,6 +69,7 @@ def test_make_dist_refuses_files_that_differ_from_the_commit(tmp_path):
 def test_systemd_accepts_the_unit_and_rates_it_as_confined(prefix):
     unit = prefix / "lib/systemd/system/warren.service"
     assert run("sh", "-c", f"systemd-analyze verify --man=no {unit} 2>&1") == ""
+    assert run("sh", "-c", f"systemd-analyze verify --man=no {unit.parent}/warren-backup.* 2>&1") == ""
     run("systemd-analyze", "security", "--offline=true", "--threshold=25", unit)
 
 
@@ -98,6 +105,7 @@ def test_the_package_names_its_libraries_and_holds_the_service():
     listing = run("dpkg-deb", "--contents", package)
     for path in ("usr/bin/warren", "lib/systemd/system/warren.service", "usr/share/man/man8/warren.8.gz",
                  "etc/warren/warren.conf", "usr/share/bash-completion/completions/warrenctl",
+                 "lib/systemd/system/warren-backup.timer",
                  "usr/share/warren/monitoring/alerts.yml", "usr/share/warren/monitoring/dashboard.json"):
         assert re.search(rf"root/root .* \./{path}$", listing, re.M), path
     conffiles = run("dpkg-deb", "--info", package, "conffiles").split()

@@ -136,13 +136,15 @@ def test_the_manifests_serve_tls_and_metrics_and_take_backups(image, tmp_path):
         assert "rabbitmq_queues " in pods[0].get(scraped, "/metrics")[1]
 
         job = pods.new_pod("backup")
-        old = [f"warren-2020010{day}T031700Z.backup" for day in range(1, 8)]
+        cluster_id = pods[0].get(scraped, "/metrics")[1].partition("rabbitmq-cluster-id-")[2][:8]
+        old = [f"warren-2020010{day}T031700Z-{cluster_id}.backup" for day in range(1, 8)]
         folder = pods.volume(pods.claim(job), dict.fromkeys(old, ""))
         pods.delete(0)  # The job goes on to the next pod.
         with pods.back_up(job) as container:
             assert container.wait() == 0
         *kept, new = sorted(path.name for path in folder.iterdir())
         assert kept == old[1:] and b"round-trip" in (folder / new).read_bytes()
+        assert "\nwarren_last_backup_timestamp_seconds " in pods[2].get(scraped, "/metrics")[1]
 
         assert pods.failed_probes == []
         pods.pre_stop = ["true"]

@@ -73,3 +73,11 @@ def test_an_old_message_raises_one_alert_although_its_leader_moves(tmp_path, age
                "values": text} for node, text in values.items()]
     checks = [firing_at(9, None), firing_at(11, alert), firing_at(14, None)]
     run_promtool(tmp_path, {"interval": "1m", "input_series": series, "promql_expr_test": checks})
+
+
+@pytest.mark.parametrize("times, alert", [((1, 1), "WarrenBackupOld"), ((1, 7200), None), ((), None)])
+def test_a_backup_is_old_by_the_newest_time_that_any_node_knows(tmp_path, times, alert):
+    series = [{"series": f'warren_last_backup_timestamp_seconds{{job="warren",instance="n{i}"}}',
+               "values": f"{seconds}x1900"} for i, seconds in enumerate(times)]
+    checks = [firing_at(29 * 60, None), firing_at(31 * 60, alert)]
+    run_promtool(tmp_path, {"interval": "1m", "input_series": series, "promql_expr_test": checks})

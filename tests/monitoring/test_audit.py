@@ -37,7 +37,7 @@ def test_commands_that_hand_out_secrets_or_replace_definitions_have_a_line(node)
     node.ctl("list_queues")
     assert list(dict.fromkeys(e["action"] for e in lines(node))) == [
         'join_token "other@localhost:1"', 'export_definitions "-"', 'add_vhost "gone"', "backup",
-        'delete_vhost "gone"', "restore_definitions"]
+        'set_global_parameter "internal_last_backup" (hidden)', 'delete_vhost "gone"', "restore_definitions"]
     assert {(e["account"], e["uid"], e["result"]) for e in lines(node)} == {
         (ACCOUNT, str(os.geteuid()), "ok")}
     assert token not in node.log()

@@ -147,7 +147,8 @@ def test_the_nodes_add_up_to_what_the_clients_did(prometheus):
     await_value(prometheus, 'count(warren_wal_sync_seconds_sum{job="warren"} > 0)', 3)
 
 
-def test_our_dashboard_and_rules_name_series_that_exist(cluster, prometheus):
+def test_our_dashboard_and_rules_name_series_that_exist(cluster, prometheus, tmp_path):
+    cluster.ctl("n1", "backup", tmp_path / "backup")
     known = scrape(cluster, "n1").names | {"warren_standby_lag_seconds"}  # tests/standby has a standby.
     [name] = scrape(cluster, "n1").labels("rabbitmq_identity_info", "rabbitmq_cluster")
     queries = [target["expr"] for panel in PANELS for target in panel.get("targets", [])]

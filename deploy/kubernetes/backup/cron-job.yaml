@@ -48,12 +48,8 @@ spec:
                 - /bin/sh
                 - -ec
                 - |
-                  cd /backups
-                  file=warren-$(date -u +%Y%m%dT%H%M%SZ).backup
                   for pod in warren-0 warren-1 warren-2; do
-                    if warrenctl -n "warren@$pod.warren-nodes.$POD_NAMESPACE" backup "$file"; then
-                      warrenctl restore --check "$file"
-                      ls warren-*.backup | head -n "-$BACKUPS_KEPT" | xargs -r rm --
+                    if warrenctl -n "warren@$pod.warren-nodes.$POD_NAMESPACE" backup --keep "$BACKUPS_KEPT" /backups; then
                       exit 0
                     fi
                   done

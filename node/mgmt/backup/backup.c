@@ -4,8 +4,10 @@
 // The leader of a queue keeps a scan open between the requests, and fills the next batch while the last one
 // travels. If the scan is lost, warrenctl starts that queue again.
 #include "node/mgmt/backup/backup.h"
+#include "node/base/cluster_time.h"
 #include "node/base/feature.h"
 #include "node/broker/policies/level_hold.h"
+#include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/free_memory.h"
@@ -282,6 +284,8 @@ static void on_exported(void *ctx, json_t *document, size_t left_out)
         return;
     }
     json_object_set_new(document, "warren_exact_deadlines", json_true());
+    json_object_set_new(document, BACKUP_TAKEN_AT, json_integer(cluster_time_date_ms(env_system_clock())));
+    json_object_set_new(document, BACKUP_CLUSTER_ID, node_facts_cluster_id(r->mgmt));
     // Only the warrenctl of 0.8.0 reads "left_out" and "has_cuts".
     mgmt_answer(ctx, json_pack("{s:i, s:o, s:i, s:I, s:b}", "exit", EXIT_OK, "object", document, "format",
                                backup_cluster_version(r->mgmt), "left_out", (json_int_t)left_out, "has_cuts",
@@ -303,12 +307,13 @@ static void backup_mqtt_probe(struct mgmt_request *r)
 
 static const struct mgmt_op ops[] = {
     {.name = "backup",
-     .usage = "FILE [--skip-unavailable]",
+     .usage = "FILE [--skip-unavailable] [--keep COUNT]",
      .help = "Saves the definitions, the messages of all queues, the streams and their stored offsets to a "
              "file, while the cluster runs. With -p it saves one vhost. A queue that is down fails the "
              "backup, unless "
              "--skip-unavailable leaves its messages out. The file holds password hashes. The file \"-\" is "
-             "standard output.",
+             "standard output. With --keep, FILE is a directory: the backup gets a name with its time and is "
+             "verified, and then all but the newest COUNT of this cluster's backups there are deleted.",
      .flags = MGMT_IN_CLI | MGMT_HARMLESS | MGMT_OVER_URL,
      .timeout_s = 120},
     {.name = "restore",
@@ -319,7 +324,8 @@ static const struct mgmt_op ops[] = {
          "them. With -p it loads one vhost. With QUEUE it loads only those queues and streams of that vhost, "
          "or of /, with their bindings, and --append adds to the messages that those queues have. A backup "
          "with shovels or federation upstreams that connect to other brokers needs --links, which restores "
-         "and starts them, or --no-links, which leaves them out. With --check it only verifies the file, and "
+         "and starts them, or --no-links, which leaves them out. With --check it only verifies the file and "
+         "says when and where it was taken, and "
          "--dry-run lists what it would do and refuse. The file \"-\" is standard input.",
      .flags = MGMT_IN_CLI | MGMT_OVER_URL,
      .timeout_s = 600},

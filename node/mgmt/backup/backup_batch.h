@@ -5,6 +5,10 @@
 #include "node/base/reader.h"
 #include "node/queue/queue_scan.h"
 
+// Fields of a backup's definitions, which backups before 0.9.0 lack. The time is in ms since 1970.
+#define BACKUP_TAKEN_AT "warren_taken_at"
+#define BACKUP_CLUSTER_ID "warren_cluster_id"
+
 // A batch ends with the message that takes it beyond this. Its buffers then usually stay within a megabyte,
 // which the allocator reuses; a larger one is mapped afresh, and its page faults cost more than the copying.
 enum { BACKUP_BATCH_BYTES = 896 << 10 };

@@ -209,12 +209,12 @@ json_t *node_facts_tags_or_array(json_t *tags)
     return json_array();
 }
 
-static json_t *cluster_id(const uint8_t *bytes)
+json_t *node_facts_cluster_id(const struct mgmt *c)
 {
     struct buf text = {0};
     buf_printf(&text, "rabbitmq-cluster-id-");
     for (size_t i = 0; i < CLUSTER_ID_BYTES; i++) {
-        buf_printf(&text, "%02x", bytes[i]);
+        buf_printf(&text, "%02x", c->config.cluster_id[i]);
     }
     json_t *id = json_span(buf_span(&text));
     buf_deinit(&text);
@@ -240,6 +240,6 @@ void node_facts_add_parameters(struct mgmt *c, json_t *parameters)
         set_parameter(parameters, "cluster_tags", node_facts_tags_or_array(node_facts_cluster_tags(c)));
     }
     if (!broker_parameter_find(c->broker, "internal_cluster_id")) {
-        set_parameter(parameters, "internal_cluster_id", cluster_id(c->config.cluster_id));
+        set_parameter(parameters, "internal_cluster_id", node_facts_cluster_id(c));
     }
 }

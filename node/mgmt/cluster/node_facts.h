@@ -9,6 +9,7 @@ void node_facts_answer(struct mgmt_request *r, json_t *status);
 // The HTTP sites among the listeners of a status.
 json_t *node_facts_contexts(struct mgmt *c, json_t *listeners);
 json_t *node_facts_exchange_types(void);
+json_t *node_facts_cluster_id(const struct mgmt *c);
 // Objects of strings. The configuration's cluster tags take the place of the global parameter of that name.
 json_t *node_facts_tags(struct mgmt *c);
 json_t *node_facts_cluster_tags(struct mgmt *c);

@@ -6,7 +6,7 @@
 // standard output cannot be taken back, so such a backup fails where one to a file would start again.
 #include "node/tools/ctl/backup.h"
 #include "node/base/retry.h"
-#include "node/mgmt/definitions/entry.h"
+#include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 #include <unistd.h>
@@ -267,8 +267,92 @@ static json_t *save(struct backup *b, json_t *definitions)
     return answer_saved(b);
 }
 
+// Takes `text`.
+static void add_sentence(json_t *answer, const char *key, json_t *text)
+{
+    const char *earlier = text_at(answer, key);
+    json_object_set_new(answer, key,
+                        json_sprintf("%s%s%s", earlier, earlier[0] ? "\n" : "", json_string_value(text)));
+    json_decref(text);
+}
+
+// The cluster keeps the time for its metric. A node of 0.8.0 gives none.
+static void record_success(struct target *t, json_t *definitions, json_t *result)
+{
+    const int64_t taken_at_ms = number_or(definitions, BACKUP_TAKEN_AT, 0);
+    if (taken_at_ms == 0) {
+        return;
+    }
+    json_t *request = backup_request(t, "set_global_parameter", NULL);
+    json_object_set_new(
+        request, "args",
+        json_pack("[s, o]", DEFINITIONS_LAST_BACKUP, json_sprintf("%lld", (long long)taken_at_ms / 1000)));
+    json_t *answer = backup_ask(t, request);
+    if (!answer_is_ok(answer)) {
+        add_sentence(result, "warning",
+                     json_sprintf("the backup is complete, but its time was not recorded: %s",
+                                  text_at(answer, "error")));
+    }
+    json_decref(answer);
+}
+
+// Gives an error answer, and deletes the file, unless it reads back whole.
+static json_t *read_back(const char *path)
+{
+    struct backup_file file;
+    enum backup_record kind = BACKUP_DEFINITIONS;
+    bool is_whole = backup_file_open(&file, path, false);
+    while (is_whole && kind != BACKUP_END) {
+        is_whole = backup_file_read(&file, &kind);
+    }
+    json_t *error = is_whole ? NULL : backup_file_error(&file, failed);
+    backup_file_close(&file);
+    if (error) {
+        unlink(path);  // It must not count among those that the next run keeps.
+    }
+    return error;
+}
+
+static void trim_series(const struct backup_series *series, json_t *result)
+{
+    json_t *deleted = json_array(), *error = backup_series_trim(series, deleted);
+    add_sentence(
+        result, "message",
+        json_sprintf("The backup is %s. Older files deleted: %zu.", series->name, json_array_size(deleted)));
+    json_object_update_new(json_object_get(result, "object"),
+                           json_pack("{s:o, s:o}", "file", json_text(series->path), "deleted", deleted));
+    if (error) {
+        add_sentence(result, "warning", error);
+        json_object_set_new(result, "exit", json_integer(EXIT_DATAERR));
+    }
+}
+
+static json_t *write_file(struct backup *b, const struct backup_series *series, json_t *definitions)
+{
+    const struct command *c = b->target->command;
+    const uint32_t version = b->has_poison ? BACKUP_VERSION : BACKUP_PLAIN_VERSION;
+    json_t *result =
+        backup_file_create(&b->file, series->directory ? series->path : command_arg(c, 0), version)
+            ? save(b, definitions)
+            : backup_file_error(&b->file, failed);
+    backup_file_close(&b->file);
+    backup_cut_end(&b->cut, b->target);
+    json_t *error = answer_is_ok(result) && series->directory ? read_back(series->path) : NULL;
+    if (error) {
+        json_decref(result);
+        return error;
+    }
+    if (answer_is_ok(result) && !command_option(c, "vhost") && json_array_size(b->totals.missing) == 0) {
+        record_success(b->target, definitions, result);
+    }
+    if (answer_is_ok(result) && series->directory) {
+        trim_series(series, result);
+    }
+    return result;
+}
+
 // Returns the command's answer, or one for which backup_is_cut_lost holds.
-static json_t *attempt(struct target *t, bool is_last)
+static json_t *attempt(struct target *t, struct backup_series *series, bool is_last)
 {
     struct backup b = {.target = t, .is_last_cut = is_last};
     json_t *answer = backup_cut_begin(&b.cut, t);
@@ -280,11 +364,9 @@ static json_t *attempt(struct target *t, bool is_last)
     b.outside_cut = json_array();
     b.estimate_at_ms = t->command->is_quiet ? UINT64_MAX : client_now_ms() + ESTIMATE_AFTER_MS;
     b.has_poison = number_or(answer, "format", 0) >= BACKUP_VERSION;
-    const uint32_t version = b.has_poison ? BACKUP_VERSION : BACKUP_PLAIN_VERSION;
-    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), version)
-                         ? save(&b, json_object_get(answer, "object"))
-                         : backup_file_error(&b.file, failed);
-    backup_file_close(&b.file);
+    json_t *definitions = json_object_get(answer, "object");
+    json_t *result = series->directory ? backup_series_name(series, definitions) : NULL;
+    result = result ? result : write_file(&b, series, definitions);
     backup_cut_end(&b.cut, t);
     json_decref(b.totals.missing);
     json_decref(b.outside_cut);
@@ -302,9 +384,14 @@ json_t *backup_run(struct target *t)
     if (is_piped && isatty(STDOUT_FILENO)) {
         return cli_error(EXIT_USAGE, "a backup is not written to a terminal; redirect standard output");
     }
+    struct backup_series series;
+    json_t *error = backup_series_init(&series, t->command);
+    if (error) {
+        return error;
+    }
     struct retry retry = {0};
     for (int cuts = 1;; cuts++) {
-        json_t *result = attempt(t, cuts >= CUTS_MAX);
+        json_t *result = attempt(t, &series, cuts >= CUTS_MAX);
         if (!backup_is_cut_lost(result)) {
             return result;
         }

@@ -5,6 +5,7 @@
 #include "node/mgmt/fields.h"
 #include "node/tools/ctl/backup_file.h"
 #include "node/tools/ctl/target.h"
+#include <limits.h>
 
 json_t *backup_run(struct target *t);
 json_t *restore_run(struct target *t);
@@ -66,6 +67,22 @@ bool backup_has_driver(json_t *queue);
 json_t *backup_batch_request(struct target *t, json_t *queue, json_t *cursor, json_int_t token);
 // Sends that request, and gives the answer.
 json_t *backup_read_batch(struct target *t, json_t *queue, json_t *cursor, json_int_t token);
+
+// ---- backup_series.c: backup DIRECTORY --keep COUNT ----
+
+struct backup_series {
+    const char *directory;  // NULL without --keep.
+    uint64_t keep;
+    char pattern[128];              // For fnmatch: the names of this cluster's backups.
+    char name[64], path[PATH_MAX];  // Of the new one.
+};
+// These two give an error answer, or NULL. The second sets the names by the definitions that a node has
+// given.
+json_t *backup_series_init(struct backup_series *s, const struct command *c);
+json_t *backup_series_name(struct backup_series *s, json_t *definitions);
+// Deletes the older backups, and what killed ones have left, and appends their names to `deleted`. Gives a
+// text about the first failure, or NULL.
+json_t *backup_series_trim(const struct backup_series *s, json_t *deleted);
 
 // ---- restore_choice.c: what -p and the names of queues choose from a backup ----
 

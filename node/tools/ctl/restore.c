@@ -44,7 +44,10 @@ static json_t *answer_check(struct restore *r)
             r->totals.messages += all[i].counts.messages;
         }
     }
-    return backup_answer("The backup is intact. It holds", &r->totals, r->file.size, buf_span(&r->warning));
+    json_t *answer =
+        backup_answer("The backup is intact. It holds", &r->totals, r->file.size, buf_span(&r->warning));
+    restore_tell_origin(r, answer);
+    return answer;
 }
 
 // ---- x-expires ----

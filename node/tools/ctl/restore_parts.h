@@ -48,5 +48,7 @@ static inline struct content *contents_of(const struct restore *r, size_t *count
 
 // Reads the whole file, and notes its definitions, contents and pauses. False: r->file has the error.
 MUST_USE bool restore_verify(struct restore *r);
+// Adds to the answer of --check when and from which cluster the backup was taken, as far as the file tells.
+void restore_tell_origin(const struct restore *r, json_t *answer);
 // Gives an entry that names the vhost of the batch that was read last, or NULL if that is malformed.
 json_t *restore_read_mqtt_batch(const struct restore *r, struct mqtt_batch *batch);

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // The first pass of `warrenctl restore`: it checks every record, and notes where each queue's batches lie.
+#include "node/base/escape.h"
 #include "node/mgmt/json.h"
 #include "node/queue/queue_export_offset.h"
 #include "node/tools/ctl/progress_line.h"
 #include "node/tools/ctl/restore_parts.h"
+#include <sys/stat.h>
 
 enum { PROGRESS_RECORD_BYTES = 512 << 10 };  // A smaller record is not worth a new progress line.
 
@@ -129,4 +131,40 @@ bool restore_verify(struct restore *r)
         }
     }
     return true;
+}
+
+static void put_text(struct buf *to, const char *before, json_t *text, const char *after)
+{
+    if (json_is_string(text)) {
+        buf_printf(to, "%s%s%s", before, escape_name(json_bytes(text)).text, after);
+    }
+}
+
+void restore_tell_origin(const struct restore *r, json_t *answer)
+{
+    const int64_t taken_at_ms = number_or(r->definitions, BACKUP_TAKEN_AT, 0);
+    struct stat status;
+    const bool has_file_time = taken_at_ms <= 0 && fstat(r->file.fd, &status) == 0 && S_ISREG(status.st_mode);
+    json_t *origin = json_pack("{s:o?, s:O?, s:O?, s:O?, s:O?, s:o*}", "taken_at",
+                               taken_at_ms > 0 ? json_time(taken_at_ms) : NULL, "cluster_name",
+                               json_object_get(r->definitions, "original_cluster_name"), "cluster_id",
+                               json_object_get(r->definitions, BACKUP_CLUSTER_ID), "product",
+                               json_object_get(r->definitions, "product_name"), "product_version",
+                               json_object_get(r->definitions, "product_version"), "file_modified_at",
+                               has_file_time ? json_time((int64_t)status.st_mtime * 1000) : NULL);
+    struct buf text = {0};
+    buf_printf(&text, "%s\nIt was taken", text_at(answer, "message"));
+    put_text(&text, " at ", json_object_get(origin, "taken_at"), "");
+    put_text(&text, " from the cluster '", json_object_get(origin, "cluster_name"), "'");
+    if (!json_is_string(json_object_get(origin, "cluster_name"))) {
+        buf_printf(&text, " from a cluster that it does not name");
+    }
+    put_text(&text, " (", json_object_get(origin, "cluster_id"), ")");
+    put_text(&text, ", which ran ", json_object_get(origin, "product"), "");
+    put_text(&text, " ", json_object_get(origin, "product_version"), "");
+    buf_printf(&text, taken_at_ms > 0 ? "." : ". It does not record when.");
+    put_text(&text, " The file was last modified at ", json_object_get(origin, "file_modified_at"), ".");
+    json_object_set_new(answer, "message", json_span(buf_span(&text)));
+    json_object_update_new(json_object_get(answer, "object"), origin);
+    buf_deinit(&text);
 }
