@@ -6,6 +6,7 @@
 #include "node/mgmt/error_code.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/parse.h"
+#include "node/mgmt/row_writer.h"
 #include <stdlib.h>
 
 enum { PAGE_SIZE_DEFAULT = 100 };
@@ -154,12 +155,6 @@ static void narrow_columns(const struct http_request *r, json_t *operation, cons
 
 // ---- Rows ----
 
-// Other columns are left out where they do not apply, because typed clients refuse null for a number.
-static const char nullable[] =
-    "policy operator_policy exclusive_consumer_tag single_active_consumer_tag head_message_timestamp "
-    "ssl_protocol ssl_key_exchange ssl_cipher ssl_hash peer_cert_subject peer_cert_issuer peer_cert_validity "
-    "peer_cert_serial_number";
-
 // A route's conditions, as an object of columns and the values that they must have.
 static json_t *conditions_of(const struct http_request *r, const char *where)
 {
@@ -182,7 +177,7 @@ static json_t *conditions_of(const struct http_request *r, const char *where)
 struct row_reader {
     json_t *columns, *rows;  // Borrowed.
     json_t *conditions;
-    bool *is_nullable;  // For each column.
+    struct row_writer writer;
     size_t next;
 };
 
@@ -191,24 +186,14 @@ static struct row_reader row_reader_of(const struct http_request *r, json_t *ans
     struct row_reader reader = {.columns = json_object_get(answer, "columns"),
                                 .rows = json_object_get(answer, "rows"),
                                 .conditions = conditions_of(r, where)};
-    reader.is_nullable = mem_alloc(json_array_size(reader.columns) * sizeof(bool));
-    for (size_t k = 0; k < json_array_size(reader.columns); k++) {
-        reader.is_nullable[k] = mgmt_has_word(nullable, json_string_value(json_array_get(reader.columns, k)));
-    }
+    row_writer_init(&reader.writer, reader.columns);
     return reader;
 }
 
 static void row_reader_deinit(struct row_reader *reader)
 {
     json_decref(reader->conditions);
-    free(reader->is_nullable);
-}
-
-// Returns NULL if the API leaves the cell out.
-static json_t *shown_cell(const struct row_reader *reader, json_t *row, size_t column)
-{
-    json_t *value = json_array_get(row, column);
-    return json_is_null(value) && !reader->is_nullable[column] ? NULL : value;
+    row_writer_deinit(&reader->writer);
 }
 
 // The path is a column, and may go on into its value, as in "queue.name".
@@ -268,8 +253,8 @@ json_t *listing_objects(struct http_request *r, json_t *answer, const char *wher
     for (json_t *row; (row = next_row(&reader)) != NULL;) {
         json_t *object = json_object();
         for (size_t k = 0; k < json_array_size(reader.columns); k++) {
-            json_t *value = shown_cell(&reader, row, k);
-            if (value) {
+            json_t *value = json_array_get(row, k);
+            if (row_writer_shows(&reader.writer, k, value)) {
                 json_object_set_nocheck(object, json_string_value(json_array_get(reader.columns, k)), value);
             }
         }
@@ -279,39 +264,30 @@ json_t *listing_objects(struct http_request *r, json_t *answer, const char *wher
     return objects;
 }
 
-// Appends the text of listing_objects, and returns their number. Making the objects would cost most of a
-// large listing's time.
+// Appends the text of listing_objects, and returns their number. A row may be text already.
 static size_t write_objects(struct http_request *r, json_t *answer, struct buf *out)
 {
     listing_note_missing(r, answer);
     struct row_reader reader = row_reader_of(r, answer, r->route->where);
-    const size_t columns_count = json_array_size(reader.columns);
     const bool has_rates = !has_stats_disabled(r);
-    struct buf *keys = mem_zalloc(columns_count * sizeof(*keys));
-    for (size_t k = 0; k < columns_count; k++) {
-        json_append(&keys[k], json_array_get(reader.columns, k));
-        buf_u8(&keys[k], ':');
-    }
     size_t count = 0;
     buf_u8(out, '[');
     for (json_t *row; (row = next_row(&reader)) != NULL; count++) {
-        buf_span_bytes(out, span_str(count > 0 ? ",{" : "{"));
-        const size_t start = out->len;
-        for (size_t k = 0; k < columns_count; k++) {
-            json_t *value = shown_cell(&reader, row, k);
-            if (value && (has_rates || !is_rate(json_string_value(json_array_get(reader.columns, k)), value))) {
-                buf_bytes(out, ",", out->len > start);
-                buf_span_bytes(out, buf_span(&keys[k]));
-                json_append(out, value);
+        buf_span_bytes(out, span_str(count > 0 ? "," : ""));
+        if (json_is_string(row)) {
+            buf_span_bytes(out, json_bytes(row));
+            continue;
+        }
+        buf_u8(out, '{');
+        for (size_t k = 0; k < reader.writer.count; k++) {
+            json_t *value = json_array_get(row, k);
+            if (has_rates || !is_rate(json_string_value(json_array_get(reader.columns, k)), value)) {
+                row_writer_add(&reader.writer, k, value, out);
             }
         }
         buf_u8(out, '}');
     }
     buf_u8(out, ']');
-    for (size_t k = 0; k < columns_count; k++) {
-        buf_deinit(&keys[k]);
-    }
-    free(keys);
     row_reader_deinit(&reader);
     return count;
 }
@@ -407,13 +383,17 @@ static void respond_with_rows(struct http_request *r, json_t *answer)
     http_respond(r, 200, "application/json", &body);
 }
 
+static bool is_reshaped(const struct http_request *r)
+{
+    return r->route->fields || http_query(r, "columns") || samples_are_wanted(r);
+}
+
 static void on_list(struct http_request *r, json_t *answer)
 {
     if (answer_code(answer) == ERROR_CODE_PAGE_OUT_OF_RANGE) {
         http_fail_as(r, 400, "page_out_of_range", "Page out of range");
     } else if (!http_fail_with(r, answer)) {
-        const bool is_reshaped = r->route->fields || http_query(r, "columns") || samples_are_wanted(r);
-        (is_reshaped ? respond_with_objects : respond_with_rows)(r, answer);
+        (is_reshaped(r) ? respond_with_objects : respond_with_rows)(r, answer);
     }
 }
 
@@ -477,6 +457,9 @@ void route_list(struct http_request *r)
     if (r->route->stateless_columns && has_stats_disabled(r) &&
         !http_query_is_true(r, "enable_queue_totals")) {
         json_object_set_new(operation, "columns", split(r->route->stateless_columns));
+    }
+    if (!is_reshaped(r) && !r->route->where && !has_stats_disabled(r)) {
+        json_object_set_new(operation, "takes_text", json_true());
     }
     http_ask(r, operation, on_list);
 }

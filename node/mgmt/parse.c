@@ -31,18 +31,14 @@ bool mgmt_parse_number(const char *text, uint64_t max, uint64_t *out)
     return errno == 0 && *out <= max;
 }
 
-static bool next_word(const char **words, struct span *out)
-{
-    *words += strspn(*words, " ");
-    *out = span_of(*words, strcspn(*words, " "));
-    *words += out->len;
-    return out->len > 0;
-}
-
 bool mgmt_has_word(const char *words, const char *word)
 {
-    for (struct span next; next_word(&words, &next);) {
-        if (span_equal(next, span_str(word))) {
+    const size_t len = strlen(word);
+    if (len == 0 || memchr(word, ' ', len)) {
+        return false;
+    }
+    for (const char *at = words; (at = strstr(at, word)) != NULL; at++) {
+        if ((at == words || at[-1] == ' ') && (at[len] == ' ' || at[len] == '\0')) {
             return true;
         }
     }

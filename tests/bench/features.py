@@ -2,7 +2,6 @@
 import base64
 import contextlib
 import json
-import os
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

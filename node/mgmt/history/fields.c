@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/history/fields.h"
+#include <assert.h>
 #include <math.h>
-#include <stdio.h>
+#include <string.h>
 
 enum {
     ALL_FIELDS = (1 << SERIES_FIELDS_MAX) - 1,
@@ -82,15 +83,18 @@ enum history_group history_group_of(struct span name)
 
 json_t *details_of_rate(double rate)
 {
-    return json_pack("{s:f}", "rate", round(rate * 10) / 10);
+    json_t *details = json_object();
+    json_object_set_new_nocheck(details, "rate", json_real(round(rate * 10) / 10));
+    return details;
 }
 
 void details_set(json_t *to, const char *name, uint64_t total, double rate)
 {
     char details[64];
-    snprintf(details, sizeof(details), "%s_details", name);
-    json_object_set_new(to, name, json_integer((json_int_t)total));
-    json_object_set_new(to, details, details_of_rate(rate));
+    assert(strlen(name) + sizeof("_details") <= sizeof(details));
+    memcpy(stpcpy(details, name), "_details", sizeof("_details"));
+    json_object_set_new_nocheck(to, name, json_integer((json_int_t)total));
+    json_object_set_new_nocheck(to, details, details_of_rate(rate));
 }
 
 static void set_fields(json_t *to, const struct history_fields *fields, uint32_t mask, const uint64_t *totals,

@@ -10,6 +10,7 @@
 #include "node/mgmt/parse.h"
 #include "node/mgmt/query.h"
 #include "node/mgmt/queues/queue_columns.h"
+#include "node/mgmt/row_writer.h"
 #include <stdlib.h>
 
 enum { SORTED_HERE_MAX = 1000 };  // More queues are sorted on the management thread.
@@ -24,7 +25,7 @@ struct item {
 struct queue_list {
     struct mgmt_request *request;
     struct mgmt_query query;
-    json_t *column_names, *rows;
+    json_t *column_names, *rows, *no_value;
     const struct queue_column **columns, *sort;
     bool only_online, only_offline, only_local;
     json_t *only_type, *only_state;   // Borrowed from the request's conditions; NULL means any.
@@ -35,6 +36,8 @@ struct queue_list {
     struct span vhost;               // The one being walked.
     struct buf names, items;
     struct growth growth;
+    struct row_writer writer;  // It has columns only if the rows are wanted as text.
+    struct buf text;           // Of one such row.
     size_t next, end;  // The part of the page that has no rows yet.
     size_t at;         // The next item of a pass before that.
 };
@@ -74,8 +77,11 @@ static void list_free(struct queue_list *l)
     mgmt_query_deinit(&l->query);
     json_decref(l->column_names);
     json_decref(l->rows);
+    json_decref(l->no_value);
     buf_deinit(&l->names);
     buf_deinit(&l->items);
+    row_writer_deinit(&l->writer);
+    buf_deinit(&l->text);
     free(l->columns);
     free(l);
 }
@@ -84,10 +90,12 @@ static void row_init(struct queue_row *row, const struct queue_list *l, struct s
                      const struct broker_queue *q)
 {
     row->request = l->request;  // Field by field, because `measures` is large.
+    row->no_value = l->no_value;
     row->vhost = vhost;
     row->queue = q;
     row->exclusive_channels = l->exclusive_channels;
     row->stats = (struct queue_stats){0};
+    row->has_settings = row->has_rules = false;
     if (l->stats) {
         queue_stats_get(l->stats, q->target->group, &row->stats);
     }
@@ -111,7 +119,7 @@ static struct item *item_at(const struct queue_list *l, size_t position)
     return (struct item *)l->items.ptr + (l->query.is_reversed ? items_count(l) - 1 - position : position);
 }
 
-static json_t *key_of(const struct queue_list *l, const struct queue_row *row)
+static json_t *key_of(const struct queue_list *l, struct queue_row *row)
 {
     json_t *value = queue_column_value(l->sort, row);
     json_t *key = json_incref(mgmt_query_key(&l->query, value));
@@ -126,16 +134,36 @@ static bool sorts_by_measure(const struct queue_list *l)
 
 // ---- Rows ----
 
+static json_t *cells_of(const struct queue_list *l, struct queue_row *row)
+{
+    json_t *values = json_array();
+    for (size_t i = 0; i < json_array_size(l->column_names); i++) {
+        json_array_append_new(values, queue_column_value(l->columns[i], row));
+    }
+    return values;
+}
+
+// A row has about two hundred allocations, and keeping them would take longer than making them.
+static json_t *text_of(struct queue_list *l, struct queue_row *row)
+{
+    l->text.len = 0;
+    buf_u8(&l->text, '{');
+    for (size_t i = 0; i < l->writer.count; i++) {
+        json_t *value = queue_column_value(l->columns[i], row);
+        row_writer_add(&l->writer, i, value, &l->text);
+        json_decref(value);
+    }
+    buf_u8(&l->text, '}');
+    return json_stringn_nocheck((const char *)l->text.ptr, l->text.len);
+}
+
 static void add_row(struct queue_list *l, const struct item *item)
 {
     struct queue_row row;
     if (!row_of(&row, l, item)) {
         return;
     }
-    json_t *values = json_array();
-    for (size_t i = 0; i < json_array_size(l->column_names); i++) {
-        json_array_append_new(values, queue_column_value(l->columns[i], &row));
-    }
+    json_t *values = l->writer.count > 0 ? text_of(l, &row) : cells_of(l, &row);
     growth_add_json(&l->growth, l->request->mgmt, values);
     json_array_append_new(l->rows, values);
 }
@@ -167,13 +195,14 @@ static void answer_rows(void *ctx)
     if (l->stats && json_array_size(queue_stats_missing_nodes(l->stats)) > 0) {
         json_object_set_new(answer, "missing_nodes", json_deep_copy(queue_stats_missing_nodes(l->stats)));
     }
-    mgmt_answer(l->request, answer);
-    list_free(l);
+    struct mgmt_request *r = l->request;
+    list_free(l);  // It shares a value with the rows, which go to another thread.
+    mgmt_answer(r, answer);
 }
 
 // ---- Choosing and sorting ----
 
-static bool has_value(const struct queue_row *row, const char *column, const json_t *wanted)
+static bool has_value(struct queue_row *row, const char *column, const json_t *wanted)
 {
     if (!wanted) {
         return true;
@@ -421,6 +450,7 @@ static void list_queues(struct mgmt_request *r)
 {
     struct queue_list *l = mem_alloc(sizeof(*l));
     *l = (struct queue_list){.request = r,
+                             .no_value = request_no_value(r),
                              .only_online = request_flag(r, "online"),
                              .only_offline = request_flag(r, "offline"),
                              .only_local = request_flag(r, "local")};
@@ -433,6 +463,9 @@ static void list_queues(struct mgmt_request *r)
     }
     l->column_names = mgmt_parse_columns(r->op, r->request);
     l->rows = json_array();
+    if (json_is_true(json_object_get(r->request, "takes_text"))) {
+        row_writer_init(&l->writer, l->column_names);
+    }
     l->columns = mem_alloc(json_array_size(l->column_names) * sizeof(*l->columns));
     l->sort = l->query.sort && strcmp(l->query.sort, "name") != 0 ? queue_column_find(l->query.sort) : NULL;
     bool wants_channels = false;

@@ -13,7 +13,7 @@
 
 struct queue_column {
     const char *name;
-    json_t *(*value)(const struct queue_row *row, stat_set stats);
+    json_t *(*value)(struct queue_row *row, stat_set stats);
     stat_set stats;
     uint64_t measures;  // If there are any, `value` is given these instead.
 };
@@ -22,49 +22,49 @@ struct queue_column {
 
 // ---- From the queue's record ----
 
-static json_t *name(const struct queue_row *row, stat_set stats)
+static json_t *name(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_span(row->queue->name);
 }
 
-static json_t *vhost(const struct queue_row *row, stat_set stats)
+static json_t *vhost(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_span(row->vhost);
 }
 
-static json_t *type(const struct queue_row *row, stat_set stats)
+static json_t *type(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_string(queue_type_name(row->queue->type));
 }
 
-static json_t *engine(const struct queue_row *row, stat_set stats)
+static json_t *engine(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_string(queue_engine_name(queue_engine_of(row->queue->target)));
 }
 
-static json_t *durable(const struct queue_row *row, stat_set stats)
+static json_t *durable(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_boolean(row->queue->is_shown_durable);
 }
 
-static json_t *auto_delete(const struct queue_row *row, stat_set stats)
+static json_t *auto_delete(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_boolean(row->queue->is_auto_delete);
 }
 
-static json_t *exclusive(const struct queue_row *row, stat_set stats)
+static json_t *exclusive(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_boolean(row->queue->is_exclusive);
 }
 
-static json_t *show_arguments(const struct queue_row *row, struct span table)
+static json_t *show_arguments(struct queue_row *row, struct span table)
 {
     if (!request_is_http(row->request)) {
         return json_table(table);
@@ -74,20 +74,20 @@ static json_t *show_arguments(const struct queue_row *row, struct span table)
     return object;
 }
 
-static json_t *arguments(const struct queue_row *row, stat_set stats)
+static json_t *arguments(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return show_arguments(row, row->queue->arguments);
 }
 
-static json_t *previous_arguments(const struct queue_row *row, stat_set stats)
+static json_t *previous_arguments(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     struct span previous;
     return broker_queue_previous(row->queue, &previous) ? show_arguments(row, previous) : NULL;
 }
 
-static json_t *owner_pid(const struct queue_row *row, stat_set stats)
+static json_t *owner_pid(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     uint32_t worker;
@@ -96,32 +96,35 @@ static json_t *owner_pid(const struct queue_row *row, stat_set stats)
     return connection != 0 ? connection_pid(node, worker, connection) : NULL;
 }
 
-static json_t *declared_by(const struct queue_row *row, stat_set stats)
+static json_t *declared_by(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct span user = broker_queue_declarer(row->queue);
     return user.len > 0 ? json_span(user) : NULL;
 }
 
-static json_t *policy(const struct queue_row *row, stat_set stats)
+static json_t *policy(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct broker_policy *p = broker_queue_policy(row->queue, false);
     return p ? json_text(p->name) : NULL;
 }
 
-static json_t *operator_policy(const struct queue_row *row, stat_set stats)
+static json_t *operator_policy(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct broker_policy *p = broker_queue_policy(row->queue, true);
     return p ? json_text(p->name) : NULL;
 }
 
-static json_t *effective_policy(const struct queue_row *row, stat_set stats)
+static json_t *effective_policy(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct broker_policy *p = broker_queue_policy(row->queue, false),
                                *o = broker_queue_policy(row->queue, true);
+    if (!p && !o) {
+        return json_object();
+    }
     struct buf table = {0};
     policy_merge(p ? p->definition : span_str(""), o ? o->definition : span_str(""), &table);
     json_t *definition = json_table_object(buf_span(&table));
@@ -131,7 +134,7 @@ static json_t *effective_policy(const struct queue_row *row, stat_set stats)
 
 // What is in effect, which on raft is `commit` whatever a policy says. Queues that sync nothing for a confirm
 // have no value.
-static json_t *queue_sync(const struct queue_row *row, stat_set stats)
+static json_t *queue_sync(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct broker_queue *q = row->queue;
@@ -147,18 +150,26 @@ static json_t *queue_sync(const struct queue_row *row, stat_set stats)
     return json_string(engine == QUEUE_ENGINE_SOLO && settings.syncs_at_interval ? "interval" : "commit");
 }
 
-static json_t *delivery_limit(const struct queue_row *row, stat_set stats)
+static const struct queue_settings *settings_in_force(struct queue_row *row)
+{
+    if (!row->has_settings) {
+        broker_queue_settings(row->queue, &row->settings);
+        row->has_settings = true;
+    }
+    return &row->settings;
+}
+
+static json_t *delivery_limit(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     if (!queue_type_traits(row->queue->type)->has_delivery_counts) {
         return NULL;
     }
-    struct queue_settings s;
-    broker_queue_settings(row->queue, &s);
+    const struct queue_settings s = *settings_in_force(row);
     return s.delivery_limit < 0 ? json_string("unlimited") : json_integer(s.delivery_limit);
 }
 
-static json_t *delayed_retry(const struct queue_row *row, stat_set stats)
+static json_t *delayed_retry(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     static const char *const kinds[] = {
@@ -166,29 +177,30 @@ static json_t *delayed_retry(const struct queue_row *row, stat_set stats)
     if (!queue_type_traits(row->queue->type)->has_delivery_counts) {
         return NULL;
     }
-    struct queue_settings s;
-    broker_queue_settings(row->queue, &s);
+    const struct queue_settings s = *settings_in_force(row);
     return s.retry == QUEUE_RETRY_DISABLED
                ? json_string("disabled")
                : json_sprintf("%s (min: %lldms, max: %lldms)", kinds[s.retry], (long long)s.retry_min_ms,
                               (long long)(s.retry_max_ms > 0 ? s.retry_max_ms : s.retry_min_ms));
 }
 
-static struct queue_rules rules_in_force(const struct queue_row *row)
+static struct queue_rules rules_in_force(struct queue_row *row)
 {
-    struct queue_rules rules = {0};
-    broker_queue_rules(row->queue, &rules);
-    return rules;
+    if (!row->has_rules) {
+        broker_queue_rules(row->queue, &row->rules);
+        row->has_rules = true;
+    }
+    return row->rules;
 }
 
-static json_t *delivery_rate(const struct queue_row *row, stat_set stats)
+static json_t *delivery_rate(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct queue_rules rules = rules_in_force(row);
     return rules.rate > 0 ? json_integer(rules.rate) : NULL;
 }
 
-static json_t *delivery_rate_period(const struct queue_row *row, stat_set stats)
+static json_t *delivery_rate_period(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct queue_rules rules = rules_in_force(row);
@@ -196,21 +208,21 @@ static json_t *delivery_rate_period(const struct queue_row *row, stat_set stats)
 }
 
 // RabbitMQ marks the queues that its plugins own. Here every queue is a client's.
-static json_t *is_internal(const struct queue_row *row, stat_set stats)
+static json_t *is_internal(struct queue_row *row, stat_set stats)
 {
     (void)row;
     (void)stats;
     return json_false();
 }
 
-static json_t *exclusive_channel(const struct queue_row *row, stat_set stats)
+static json_t *exclusive_channel(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     json_t *queues = json_object_getn(row->exclusive_channels, (const char *)row->vhost.ptr, row->vhost.len);
     return json_deep_copy(json_object_getn(queues, (const char *)row->queue->name.ptr, row->queue->name.len));
 }
 
-static json_t *nodes_of(const struct queue_row *row, bool only_online)
+static json_t *nodes_of(struct queue_row *row, bool only_online)
 {
     struct mgmt *c = row->request->mgmt;
     json_t *names = json_array();
@@ -223,14 +235,14 @@ static json_t *nodes_of(const struct queue_row *row, bool only_online)
     return names;
 }
 
-static json_t *members(const struct queue_row *row, stat_set stats)
+static json_t *members(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return nodes_of(row, false);
 }
 
 // The running followers of a queue that a policy mirrors.
-static json_t *mirrors_of(const struct queue_row *row, bool only_synchronised)
+static json_t *mirrors_of(struct queue_row *row, bool only_synchronised)
 {
     struct mgmt *c = row->request->mgmt;
     const struct broker_queue *q = row->queue;
@@ -248,19 +260,19 @@ static json_t *mirrors_of(const struct queue_row *row, bool only_synchronised)
     return names;
 }
 
-static json_t *mirrors(const struct queue_row *row, stat_set stats)
+static json_t *mirrors(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return mirrors_of(row, false);
 }
 
-static json_t *synchronised_mirrors(const struct queue_row *row, stat_set stats)
+static json_t *synchronised_mirrors(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return mirrors_of(row, true);
 }
 
-static json_t *online(const struct queue_row *row, stat_set stats)
+static json_t *online(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return nodes_of(row, true);
@@ -268,21 +280,21 @@ static json_t *online(const struct queue_row *row, stat_set stats)
 
 // ---- From the leader ----
 
-static json_t *leader(const struct queue_row *row, stat_set stats)
+static json_t *leader(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return row->stats.leader_node ? json_text(node_name_of(row->request->mgmt, row->stats.leader_node))
                                   : NULL;
 }
 
-static json_t *node(const struct queue_row *row, stat_set stats)
+static json_t *node(struct queue_row *row, stat_set stats)
 {
     json_t *led_by = leader(row, stats);
     return led_by ? led_by
                   : json_text(node_name_of(row->request->mgmt, row->queue->target->members[0].node_id));
 }
 
-static json_t *state(const struct queue_row *row, stat_set stats)
+static json_t *state(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     if (row->stats.leader_node == 0) {
@@ -292,19 +304,19 @@ static json_t *state(const struct queue_row *row, stat_set stats)
 }
 
 // The sum of the column's statistics.
-static json_t *count(const struct queue_row *row, stat_set stats)
+static json_t *count(struct queue_row *row, stat_set stats)
 {
     const uint64_t sum = figures_sum(row->stats.values, stats);
     return row->stats.leader_node ? json_integer((json_int_t)sum) : NULL;
 }
 
-static json_t *paused(const struct queue_row *row, stat_set stats)
+static json_t *paused(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return row->stats.leader_node ? json_boolean(row->stats.values[STAT_PAUSED_UNTIL_MS] != 0) : NULL;
 }
 
-static json_t *paused_until(const struct queue_row *row, stat_set stats)
+static json_t *paused_until(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const uint64_t until_ms = row->stats.values[STAT_PAUSED_UNTIL_MS];
@@ -312,23 +324,23 @@ static json_t *paused_until(const struct queue_row *row, stat_set stats)
 }
 
 // Raft's numbers are unknown for a stream, and for a queue that was asked on its own.
-static json_t *raft_count(const struct queue_row *row, stat_set stats)
+static json_t *raft_count(struct queue_row *row, stat_set stats)
 {
     return row->stats.values[STAT_TERM] > 0 ? count(row, stats) : NULL;
 }
 
-static json_t *by_reason(const struct queue_row *row, stat_set stats)
+static json_t *by_reason(struct queue_row *row, stat_set stats)
 {
     json_t *reasons = row->stats.leader_node ? json_object() : NULL;
     const unsigned first = stat_set_first(stats);
     for (unsigned i = 0; reasons && (stats >> (first + i) & 1); i++) {
-        json_object_set_new(reasons, queue_drop_name((enum queue_drop)i),
-                            json_integer((json_int_t)row->stats.values[first + i]));
+        json_object_set_new_nocheck(reasons, queue_drop_name((enum queue_drop)i),
+                                    json_integer((json_int_t)row->stats.values[first + i]));
     }
     return reasons;
 }
 
-static json_t *removed(const struct queue_row *row, stat_set stats)
+static json_t *removed(struct queue_row *row, stat_set stats)
 {
     if (!row->stats.leader_node) {
         return NULL;
@@ -340,14 +352,14 @@ static json_t *removed(const struct queue_row *row, stat_set stats)
     json_object_set_new(reasons, "left_primary", json_integer((json_int_t)values[STAT_LEFT_PRIMARY]));
     for (enum queue_drop i = 0; (int)i < QUEUE_DROPS; i++) {
         if (stats & STAT_BITS(STAT_DROPPED + i, 1)) {
-            json_object_set_new(reasons, queue_drop_name(i),
-                                json_integer((json_int_t)values[STAT_DROPPED + i]));
+            json_object_set_new_nocheck(reasons, queue_drop_name(i),
+                                        json_integer((json_int_t)values[STAT_DROPPED + i]));
         }
     }
     return reasons;
 }
 
-static json_t *message_stats(const struct queue_row *row, stat_set stats)
+static json_t *message_stats(struct queue_row *row, stat_set stats)
 {
     (void)stats;
     double rates[METRICS_FLOW];
@@ -358,7 +370,7 @@ static json_t *message_stats(const struct queue_row *row, stat_set stats)
 }
 
 // The sum of the column's rates.
-static json_t *length_details(const struct queue_row *row, stat_set stats)
+static json_t *length_details(struct queue_row *row, stat_set stats)
 {
     const uint64_t sum = figures_sum(row->stats.values, stats);
     return row->stats.leader_node ? details_of_rate((double)(int64_t)sum / 1000) : NULL;
@@ -366,30 +378,30 @@ static json_t *length_details(const struct queue_row *row, stat_set stats)
 
 // ---- From the leader's measures, all of which are known ----
 
-static json_t *measured_sum(const struct queue_row *row, stat_set measures)
+static json_t *measured_sum(struct queue_row *row, stat_set measures)
 {
     return json_unsigned(figures_sum(row->measures.values, measures));
 }
 
-static json_t *measured_time(const struct queue_row *row, stat_set measure)
+static json_t *measured_time(struct queue_row *row, stat_set measure)
 {
     return json_time((int64_t)row->measures.values[stat_set_first(measure)]);
 }
 
 // Without consumers RabbitMQ has the integer 0.
-static json_t *measured_share(const struct queue_row *row, stat_set measure)
+static json_t *measured_share(struct queue_row *row, stat_set measure)
 {
     const uint64_t share = row->measures.values[stat_set_first(measure)];
     return share == QUEUE_CAPACITY_NONE ? json_integer(0) : json_real((double)share / QUEUE_CAPACITY_FULL);
 }
 
-static json_t *measured_tag(const struct queue_row *row, stat_set measure)
+static json_t *measured_tag(struct queue_row *row, stat_set measure)
 {
     (void)measure;
     return json_span(row->measures.consumer_tag);
 }
 
-static json_t *measured_parts(const struct queue_row *row, stat_set measure)
+static json_t *measured_parts(struct queue_row *row, stat_set measure)
 {
     json_t *parts = json_object();
     for (uint32_t i = 0; i < row->measures.parts_count; i++) {
@@ -522,9 +534,9 @@ uint64_t queue_column_measures(const struct queue_column *column)
     return column->measures;
 }
 
-json_t *queue_column_value(const struct queue_column *column, const struct queue_row *row)
+json_t *queue_column_value(const struct queue_column *column, struct queue_row *row)
 {
     const bool is_known = (row->measures.known & column->measures) == column->measures;
     json_t *value = is_known ? column->value(row, column->measures ? column->measures : column->stats) : NULL;
-    return value ? value : request_no_value(row->request);
+    return value ? value : json_incref(row->no_value);
 }

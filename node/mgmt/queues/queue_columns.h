@@ -7,12 +7,17 @@
 // Valid within one loop turn.
 struct queue_row {
     struct mgmt_request *request;
+    json_t *no_value;  // Borrowed, from request_no_value.
     struct span vhost;
     const struct broker_queue *queue;
     struct queue_stats stats;
     struct queue_measures measures;
     json_t
         *exclusive_channels;  // By vhost and queue: the pid of the exclusive consumer's channel. May be NULL.
+    // Several columns need these, so the first one resolves them.
+    bool has_settings, has_rules;
+    struct queue_settings settings;
+    struct queue_rules rules;
 };
 
 struct queue_column;
@@ -21,4 +26,4 @@ const struct queue_column *queue_column_find(const char *name);  // `name` must 
 // The statistics that the column needs. Any bit also means that it needs the leader.
 stat_set queue_column_stats(const struct queue_column *column);
 uint64_t queue_column_measures(const struct queue_column *column);  // Bits of enum queue_measure.
-json_t *queue_column_value(const struct queue_column *column, const struct queue_row *row);
+json_t *queue_column_value(const struct queue_column *column, struct queue_row *row);

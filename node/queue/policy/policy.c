@@ -124,8 +124,20 @@ static void store(void *field, size_t bytes, int64_t n)
 }
 
 // `to` is a struct queue_rules for options, and otherwise a struct queue_settings.
+// Most queues have no policy and no argument but their type, and a node may start or list very many of them.
+static bool is_plain(const struct policy_sources *sources)
+{
+    struct table_value v;
+    const uint32_t plain_count = table_find(sources->arguments, "x-queue-type", &v);
+    return sources->definition.len == 0 && sources->operator_definition.len == 0 &&
+           table_count(sources->arguments) == plain_count;
+}
+
 static void resolve_fields(const struct policy_sources *sources, bool are_options, void *to)
 {
+    if (sources->defaults.len == 0 && is_plain(sources)) {
+        return;
+    }
     for (const struct policy_key *k = policy_keys; k->argument; k++) {
         struct table_value v;
         int64_t n;
@@ -237,13 +249,10 @@ static void resolve_placement(const struct policy_sources *s, struct queue_setti
 
 static void resolve_keys(const struct policy_sources *sources, struct queue_settings *out)
 {
-    // Most queues have no policy and no argument but their type, and a node may start very many of them.
-    struct table_value v;
-    const uint32_t plain_count = table_find(sources->arguments, "x-queue-type", &v);
-    if (sources->definition.len == 0 && sources->operator_definition.len == 0 &&
-        table_count(sources->arguments) == plain_count) {
+    if (is_plain(sources)) {
         return;
     }
+    struct table_value v;
     resolve_limits(sources, out);
     resolve_times(sources, out);
     resolve_placement(sources, out);

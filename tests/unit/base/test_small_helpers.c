@@ -96,6 +96,23 @@ START_TEST(base64_has_the_vectors_of_its_specification)
 }
 END_TEST
 
+START_TEST(base64_skips_whitespace_and_refuses_other_characters_at_any_position)
+{
+    const char *text = "Zm9vYmFyZm9vYmE=";
+    for (int at = 0; at < (int)strlen(text); at++) {
+        for (const char *c = " \n\t=*-\xff"; *c != '\0'; c++) {
+            struct buf changed = {0}, bytes = {0};
+            buf_printf(&changed, "%.*s%c%c%c%c%s", at, text, *c, *c, *c, *c, text + at);
+            const bool is_space = *c == ' ' || *c == '\n' || *c == '\t';
+            ck_assert(base64_decode(buf_span(&changed), &bytes) == is_space);
+            ck_assert(span_equal(buf_span(&bytes), span_str(is_space ? "foobarfooba" : "")));
+            buf_deinit(&changed);
+            buf_deinit(&bytes);
+        }
+    }
+}
+END_TEST
+
 START_TEST(a_deque_keeps_its_order_when_it_grows_while_wrapped)
 {
     struct deque d = {0};
@@ -124,6 +141,7 @@ int main(void)
     tcase_add_test(t, a_decimal_number_ends_at_its_limit);
     tcase_add_test(t, only_digits_make_a_decimal_number);
     tcase_add_test(t, base64_has_the_vectors_of_its_specification);
+    tcase_add_test(t, base64_skips_whitespace_and_refuses_other_characters_at_any_position);
     tcase_add_test(t, a_deque_keeps_its_order_when_it_grows_while_wrapped);
     return suite_run("small helpers", t);
 }
