@@ -42,6 +42,7 @@ struct op {
     uint32_t count_timeout_ms;  // Of the last question for its counts.
     bool may_be_outdated;       // An unbind has passed the gate without a proof.
     bool needs_counts;          // As in queues.h.
+    uint64_t forecast;          // Likewise.
     uint32_t declared;  // How often: others may make and delete the same meanwhile.
 };
 

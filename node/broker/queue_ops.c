@@ -21,6 +21,7 @@
 #include "node/broker/vhost_state.h"
 #include "node/queue/policy/policy_update.h"
 #include "node/queue/queue_driver.h"
+#include "node/queue/queue_forecast.h"
 #include "node/queue/queue_reachable.h"
 #include <stdio.h>
 
@@ -400,7 +401,7 @@ static void ask_for_counts(struct op *op, const struct queue *q, uint32_t timeou
     op->count_timeout_ms = timeout_ms;
     // Many clients declare before each publish. A driver's callback must not run the client's code.
     op->may_end_at_once = !queue_type_traits(q->pub.type)->has_driver;
-    queue_info_renew(op->broker->config.queues, q->pub.target, timeout_ms, counted, op);
+    queue_info_forecast(op->broker->config.queues, q->pub.target, op->forecast, timeout_ms, counted, op);
 }
 
 static bool wants_true_counts(const struct op *op)
@@ -655,6 +656,7 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broke
     }
     op->wants_counts = d->wants_counts;
     op->needs_counts = d->needs_counts;
+    op->forecast = d->forecast;
     op->connection = d->connection;
     op->again = declare_again;
     if (!d->is_passive) {

@@ -60,6 +60,7 @@ struct broker_queue_declare {
     // The client is told those counts, so it waits for them, and gets an error if they do not come. Only a
     // replicated queue of which this node hears no majority reports zeros.
     bool needs_counts;
+    uint64_t forecast;  // From queue_session_forecast, or 0.
     struct span arguments;
     uint64_t connection;  // Owns the queue if it is exclusive.
 };

@@ -5,6 +5,7 @@
 #include "node/message/internal.h"
 #include "node/queue/consumer_progress.h"
 #include "node/queue/queue_credit.h"
+#include "node/queue/queue_forecast.h"
 #include "node/queue/queue_modify.h"
 #include "node/session/behaviours.h"
 #include "node/session/service.h"
@@ -389,6 +390,11 @@ bool subscription_is_grant_pending(const struct subscription *s)
 bool subscription_sync(struct subscription *s, struct queue_wait *w)
 {
     return is_usable(s) && queue_session_sync(s->queue, w);
+}
+
+bool subscription_sync_counts(struct subscription *s, struct queue_wait *w)
+{
+    return is_usable(s) && queue_session_changes_counts(s->queue) && queue_session_sync(s->queue, w);
 }
 
 bool subscription_ask_counts(struct subscription *s, uint32_t timeout_ms, queue_info_fn *done, void *ctx)

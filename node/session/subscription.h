@@ -106,6 +106,8 @@ void subscription_claim(struct subscription *s, struct span tokens);  // As queu
 bool subscription_is_grant_pending(const struct subscription *s);
 // As queue_session_sync. Returns false once the queue is gone.
 bool subscription_sync(struct subscription *s, struct queue_wait *w);
+// The same, but only if the counts that are asked for next would otherwise lack something.
+bool subscription_sync_counts(struct subscription *s, struct queue_wait *w);
 // Asks the queue for its counts, as queue_info_get does. Returns false, and calls nothing, if it is deleted.
 bool subscription_ask_counts(struct subscription *s, uint32_t timeout_ms, queue_info_fn *done, void *ctx);
 

@@ -70,6 +70,15 @@ struct sim_consumer {
     struct map fifo;        // Publisher -> number of its latest first delivery.
 };
 
+struct sim_forecast {
+    enum { FORECAST_NONE, FORECAST_ASKED, FORECAST_ANSWERED } state;
+    struct queue_session_id session;
+    uint64_t seq[QUEUE_STREAMS];  // The commands that it is to count.
+    uint32_t attach;
+    uint64_t ready, published;  // The answer, and how much the channel had published by then.
+    uint64_t least;             // The lowest answer that would be right.
+};
+
 struct channel {
     struct sim_node *node;
     uint64_t incarnation;
@@ -94,6 +103,7 @@ struct channel {
     struct buf held;        // struct held.
     uint64_t tokens, tokens_answered;
     uint32_t infos;         // Questions not answered.
+    struct sim_forecast forecast;
 };
 
 struct queue_state {
@@ -132,6 +142,10 @@ bool sim_early_is_void(const struct book *b, const struct sim_delivery *d);
 // Whether a new term would mark the message as redelivered, if it took that delivery back.
 bool sim_early_is_covered(const struct book *b, const struct sim_delivery *d, const struct message *m);
 void sim_early_free(struct book *b);
+
+// sim_queue_forecast.c
+void sim_forecast_act(struct channel *c);                          // After its publishes.
+void sim_forecast_committed(struct sim *s, const struct book *b);  // After the book's state has applied an entry.
 
 // sim_queue_credit.c
 void sim_credit_start(struct channel *c, struct sim_consumer *k);  // Right after its consume.

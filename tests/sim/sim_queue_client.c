@@ -408,6 +408,7 @@ void sim_queue_committed(struct sim *s, uint32_t slot, const struct entry *e)
     struct book *b = queue_state(s)->books[slot];
     struct queue_command c;
     sim_early_committed(s, b, e);
+    sim_forecast_committed(s, b);
     if (e->kind != RECORD_ENTRY) {
         return;
     }
@@ -558,6 +559,7 @@ static void act(struct channel *c)
         for (uint64_t i = 0; i < burst; i++) {
             publish(c);
         }
+        sim_forecast_act(c);
     }
     if (c->is_consumer) {
         consume_some(c);

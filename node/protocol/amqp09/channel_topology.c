@@ -260,7 +260,7 @@ static void queue_declared(struct operation *op, const struct broker_result *r)
     operation_end(op);
 }
 
-static void declare_synced(struct operation *op)
+static void declare(struct operation *op, uint64_t forecast)
 {
     const struct broker_queue_declare d = {
         .name = name_of(op),
@@ -271,17 +271,33 @@ static void declare_synced(struct operation *op)
         .is_server_named = op->is_server_named,
         .wants_counts = true,  // Also with nowait, because asking renews x-expires.
         .needs_counts = !op->is_nowait,
+        .forecast = forecast,
         .arguments = buf_span(&op->arguments),
     };
     topology_queue_declare(&op->call, session_of(op), d, operation_answered);
 }
 
-// Whether the counts will include the channel's publishes without a wait for their commit.
-static bool is_forecast(struct channel *ch, const struct broker_queue *q)
+static void declare_synced(struct operation *op)
 {
-    struct publisher_queue *pq = publisher_queue_find(ch->publisher, q->target->group);
-    return pq && publisher_queue_is_open(pq) && !publisher_has_shared_publishes(ch->publisher) &&
-           queue_session_forecast(pq->session);
+    declare(op, 0);
+}
+
+// The counts include what the channel has sent. Only a passive declaration also proves that its messages are stored.
+static void declare_after_earlier_frames(struct operation *op, const struct broker_queue *q)
+{
+    struct publisher *p = op->channel->publisher;
+    struct publisher_queue *pq = q ? publisher_queue_find(p, q->target->group) : NULL;
+    const bool is_own = pq && publisher_queue_is_open(pq) && !publisher_has_shared_publishes(p);
+    if (is_own && !queue_session_changes_counts(pq->session)) {
+        declare(op, 0);
+        return;
+    }
+    const uint64_t forecast = is_own && !op->is_passive ? queue_session_forecast(pq->session) : 0;
+    if (forecast != 0) {
+        declare(op, forecast);
+    } else {
+        operation_sync(op, q);
+    }
 }
 
 // Keeps the arguments without x-name-prefix, which is no property of the queue. Returns that one's value, or a void.
@@ -339,8 +355,7 @@ void channel_queue_declare(struct channel *ch, const struct amqp_queue_declare *
     op->done = queue_declared;
     op->synced = declare_synced;
     if (!channel_reply_declare(op)) {
-        const struct broker_queue *q = m->nowait ? NULL : channel_find_queue(ch, name_of(op));
-        operation_sync(op, q && !m->passive && is_forecast(ch, q) ? NULL : q);
+        declare_after_earlier_frames(op, m->nowait ? NULL : channel_find_queue(ch, name_of(op)));
     }
 }
 

@@ -198,7 +198,7 @@ static void run_rounds(struct amqp10_link *l)
         end_round(l, AMQP10_DRAIN_SYNCING);
         take_back(l);
         l->sync.done = on_synced;
-        if (!subscription_sync(&l->subscription, &l->sync)) {
+        if (!subscription_sync_counts(&l->subscription, &l->sync)) {
             list_init(&l->sync.link);
         }
     }

@@ -32,10 +32,47 @@ void queue_session_seek(struct queue_session *s)
         s->in_doubt =
             s->sent[QUEUE_STREAM_PUBLISH] > s->in_doubt ? s->sent[QUEUE_STREAM_PUBLISH] : s->in_doubt;
     }
-    queue_forecast_spoil(s);
     queue_inbox_reset(s);
     queue_session_move(s, SESSION_SEEKING);
     s->place = (struct queue_place){0};
+}
+
+// A get that the first attach can take along must have no command before it.
+static void push_first_get(struct queue_session *s)
+{
+    struct queue_query *y =
+        list_is_empty(&s->queries) ? NULL : list_entry(s->queries.next, struct queue_query, link);
+    if (y && y->kind == QUEUE_COMMAND_GET && y->after == 0 &&
+        queue_pending_last(&s->pending[QUEUE_STREAM_CONTROL]) == 0) {
+        queue_client_push_query(s, y);
+    }
+}
+
+static void send_command(struct queue_session *s, struct span command)
+{
+    if (s->server) {
+        const enum rc rc = queue_server_command(s->server, command);
+        assert(rc != RC_MALFORMED);
+        return;
+    }
+    struct queue_lane *lane = s->place.lane;
+    const size_t at = queue_lane_begin(lane, QUEUE_ITEM_COMMANDS, s->link->group, s->id, s->attach);
+    buf_str32(&lane->out, command);
+    queue_lane_end(lane, at);
+}
+
+// The first get, or the first consumer with its credit, shares the commit of the open. The leader may drop
+// these commands, so they are sent again as usual when the session is attached.
+static void send_behind_open(struct queue_session *s)
+{
+    enum { COMMANDS_MAX = 8 };
+    for (uint64_t seq = 1; seq <= COMMANDS_MAX && s->state == SESSION_ATTACHING; seq++) {
+        const struct queue_pending_item *item = queue_pending_at(&s->pending[QUEUE_STREAM_CONTROL], seq);
+        if (!item || !queue_command_may_follow_open(item->kind)) {
+            return;
+        }
+        send_command(s, span_of(item->ptr, item->len));
+    }
 }
 
 void queue_session_attach(struct queue_session *s, const struct queue_place *place)
@@ -56,6 +93,10 @@ void queue_session_attach(struct queue_session *s, const struct queue_place *pla
         list_entry(s->queries.next, struct queue_query, link)->probe = 0;
     }
     q->metrics.attaches++;
+    const bool sends_ahead = !s->was_open && queue_session_may_ask_ahead(s);
+    if (sends_ahead) {
+        push_first_get(s);
+    }
     struct buf *scratch = &q->scratch;
     scratch->len = 0;
     uint32_t pos = 0, count = 0;
@@ -71,11 +112,14 @@ void queue_session_attach(struct queue_session *s, const struct queue_place *pla
     if (place->local) {
         queue_replica_attach(place->local, s, NULL, s->id, s->attach, s->was_open, (const void *)scratch->ptr,
                              count);
-        return;
+    } else {
+        size_t at = queue_lane_begin(place->lane, QUEUE_ITEM_ATTACH, s->link->group, s->id, s->attach);
+        buf_u8(&place->lane->out, s->was_open);
+        buf_u32(&place->lane->out, count);
+        buf_span_bytes(&place->lane->out, buf_span(scratch));
+        queue_lane_end(place->lane, at);
     }
-    size_t at = queue_lane_begin(place->lane, QUEUE_ITEM_ATTACH, s->link->group, s->id, s->attach);
-    buf_u8(&place->lane->out, s->was_open);
-    buf_u32(&place->lane->out, count);
-    buf_span_bytes(&place->lane->out, buf_span(scratch));
-    queue_lane_end(place->lane, at);
+    if (sends_ahead) {
+        send_behind_open(s);
+    }
 }

@@ -117,7 +117,6 @@ void queue_session_destroy(struct queue_session *s)
     free(s->inbox);
     budget_leave(&s->waiter);
     queue_spare_forget(s);
-    queue_forecast_end(s);
     list_remove(&s->dirty);
     queue_session_move(s, SESSION_ENDED);
     list_remove(&s->in_link);
@@ -202,7 +201,6 @@ static uint64_t session_publish(struct queue_session *s, const struct queue_publ
     const uint64_t window = queue_session_charge(s, s->service->config.budget);
     s->is_full |= s->charged >= window;
     s->is_flood = p->is_flood;
-    queue_forecast_published(s, p, seq);
     queue_session_mark(s);
     return seq - s->publish_base;
 }
@@ -242,7 +240,7 @@ static struct queue_client_consumer *consumer_add(struct queue_session *s, uint3
     queue_numbers_init(&c->numbers);
     list_init(&c->due);
     queue_inbox_init_consumer(s, c);
-    s->has_consumed = true;
+    s->needs_end |= id != 0;
     map_put(&s->consumers, (uint64_t)id, c);
     return c;
 }
@@ -370,13 +368,13 @@ static void session_pause(struct queue_session *s, bool is_paused)
 static void give_up_questions(struct queue_session *s)
 {
     list_each (l, &s->queries) {
+        s->needs_end |= list_entry(l, struct queue_query, link)->seq != 0;
         list_remove(l);
         free(list_entry(l, struct queue_query, link));
     }
     struct queue_pending old = s->pending[QUEUE_STREAM_CONTROL];
     queue_pending_init(&s->pending[QUEUE_STREAM_CONTROL], CONTROL_BLOCK, old.first);
-    // Before the first ATTACHED nothing was sent.
-    for (uint64_t seq = old.first; s->was_open && seq <= queue_pending_last(&old); seq++) {
+    for (uint64_t seq = old.first; seq <= queue_pending_last(&old); seq++) {
         const struct queue_pending_item *item = queue_pending_at(&old, seq);
         if (item->kind == QUEUE_COMMAND_CHECKOUT || item->kind == QUEUE_COMMAND_GET ||
             item->kind == QUEUE_COMMAND_PURGE) {
@@ -399,19 +397,14 @@ static void session_close(struct queue_session *s, enum queue_end cause)
     s->needs_query = false;
     give_up_questions(s);
     queue_inbox_close_all(s);
-    if (s->state == SESSION_ATTACHED && (s->settles_count > 0 || s->pending[QUEUE_STREAM_CONTROL].count > 0)) {
-        // The end waits for the acknowledgements, and the leader does not hurry those by itself.
-        const uint32_t ranges = 0;
-        queue_settles_push(s);
-        queue_client_push(s, QUEUE_COMMAND_SETTLE, 0, 0, span_of(&ranges, sizeof(ranges)));
-    }
+    queue_settles_hurry(s);  // The end waits for the acknowledgements.
     queue_session_mark(s);
 }
 
 void queue_session_hold_end(struct queue_session *s, uint64_t token)
 {
     assert(token != 0);
-    if (s->head.ops == &session_ops && s->has_consumed) {
+    if (s->head.ops == &session_ops && queue_end_matters(s)) {
         s->end_token = token;
     }
 }
@@ -450,7 +443,7 @@ void queue_session_end_waits(struct queue_session *s)
 
 static bool session_sync(struct queue_session *s, struct queue_wait *w)
 {
-    queue_settles_push(s);
+    queue_settles_hurry(s);
     w->publish_seq = queue_pending_last(&s->pending[QUEUE_STREAM_PUBLISH]);
     w->control_seq = queue_pending_last(&s->pending[QUEUE_STREAM_CONTROL]);
     if (is_applied(s, w)) {
@@ -462,10 +455,8 @@ static bool session_sync(struct queue_session *s, struct queue_wait *w)
 
 static bool session_close_then(struct queue_session *s, enum queue_end cause, struct queue_wait *w)
 {
-    // The end of a session that only published changes nothing that a client could see.
-    const bool holds_messages = s->has_consumed;
     session_close(s, cause);
-    if (!holds_messages) {
+    if (!queue_end_matters(s)) {
         return session_sync(s, w);
     }
     if (s->state == SESSION_ENDED || queue_session_is_untouched(s)) {
@@ -572,6 +563,22 @@ static void flow_control(struct queue_session *s)
     }
 }
 
+void queue_client_push_query(struct queue_session *s, struct queue_query *y)
+{
+    uint16_t flags = y->is_no_ack ? QUEUE_FLAG_NO_ACK : 0;
+    if (y->kind == QUEUE_COMMAND_GET) {
+        // Only the end of a session lowers the bound of early deliveries at once. So a get that may remain the
+        // only one asks for none, and its close need not wait for that end.
+        flags |= s->has_sent_get || s->needs_end ? 0 : QUEUE_FLAG_TRANSACTIONAL;
+        s->needs_end |= s->has_sent_get;
+        s->has_sent_get = true;
+        if (!map_get(&s->consumers, 0)) {
+            consumer_add(s, 0)->is_ready = true;
+        }
+    }
+    y->seq = queue_client_push(s, y->kind, flags, 0, (struct span){0});
+}
+
 // The first question is handed in once the publishes before it are applied, one at a time, so that the state needs to
 // remember one answer only.
 static void push_query(struct queue_session *s)
@@ -581,10 +588,7 @@ static void push_query(struct queue_session *s)
     }
     struct queue_query *y = list_entry(s->queries.next, struct queue_query, link);
     if (y->seq == 0 && y->after <= s->applied[QUEUE_STREAM_PUBLISH] && !queue_probe_ask(s, y)) {
-        if (y->kind == QUEUE_COMMAND_GET && !map_get(&s->consumers, 0)) {
-            consumer_add(s, 0)->is_ready = true;
-        }
-        y->seq = queue_client_push(s, y->kind, y->is_no_ack ? QUEUE_FLAG_NO_ACK : 0, 0, (struct span){0});
+        queue_client_push_query(s, y);
     }
 }
 
@@ -679,19 +683,16 @@ static bool send_local(struct queue_session *s, enum queue_stream stream)
 
 static void send_pending(struct queue_session *s)
 {
-    bool is_done;
     if (s->server) {
         s->server->is_flood = s->is_flood;
-        is_done = send_local(s, QUEUE_STREAM_CONTROL);
-        if (!is_done && list_is_empty(&s->dirty)) {
+        if (!send_local(s, QUEUE_STREAM_CONTROL) && list_is_empty(&s->dirty)) {
             list_add_tail(&s->service->dirty_sessions, &s->dirty);  // Control commands wait in no line, but for any turn.
         }
-        is_done = s->state != SESSION_ATTACHED || (!budget_is_waiting(&s->waiter) && send_local(s, QUEUE_STREAM_PUBLISH) && is_done);
-    } else {
-        is_done = send_lane(s, QUEUE_STREAM_CONTROL) && send_lane(s, QUEUE_STREAM_PUBLISH);
-    }
-    if ((!is_done || queue_pair_holds(s)) && s->state == SESSION_ATTACHED) {
-        queue_forecast_spoil(s);
+        if (s->state == SESSION_ATTACHED && !budget_is_waiting(&s->waiter)) {
+            send_local(s, QUEUE_STREAM_PUBLISH);
+        }
+    } else if (send_lane(s, QUEUE_STREAM_CONTROL)) {
+        send_lane(s, QUEUE_STREAM_PUBLISH);
     }
 }
 

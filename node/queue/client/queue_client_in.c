@@ -32,9 +32,6 @@ void queue_client_publishes_applied(struct queue_session *s, uint64_t through, c
     }
     s->applied[QUEUE_STREAM_PUBLISH] = through;
     queue_pair_note_progress(s->service, s->link->group);
-    if (through >= s->forecast_seq) {
-        queue_forecast_end(s);
-    }
     if (s->sent[QUEUE_STREAM_PUBLISH] < through) {
         s->sent[QUEUE_STREAM_PUBLISH] = through;
     }
@@ -134,6 +131,7 @@ void queue_client_timed_out(struct queue_session *s, uint32_t attach, const stru
     if (through == 0) {
         return;
     }
+    s->needs_end = true;
     struct queue_client_consumer *holder = c ? c : map_get(&s->cancelled, w->consumer);
     if (holder && through > holder->overdue) {
         holder->overdue = through;
@@ -248,8 +246,8 @@ void queue_client_refused(struct queue_session *s, uint32_t attach)
     if (!is_current(s, attach) || s->was_open) {
         return;
     }
-    // Nothing was sent under the old counter, for that needs ATTACHED first. What is pending names the
-    // session: rewrite it.
+    // At most a get or a consumer was sent under the old counter (queue_attach.c), and the queue has taken back
+    // what that took. What is pending names the session: rewrite it.
     struct queue_service *q = s->service;
     queue_session_seek(s);
     map_remove(&q->sessions, s->id.counter);
@@ -306,7 +304,6 @@ void queue_client_ended(struct queue_session *s, bool is_deleted)
     }
     queue_session_seek(s);
     s->is_deleted = is_deleted;
-    queue_forecast_end(s);
     if (!is_deleted) {
         queue_home_reject_publishes(s);
     } else if (s->is_held_for_deletion) {
@@ -383,6 +380,7 @@ void queue_client_query(struct queue_session *s, uint32_t attach, const struct q
         y->is_answered = false;
         queue_session_mark(s);
     } else if (w->is_unreadable) {
+        s->needs_end = true;
         query_done(s, y, RC_CORRUPT, NULL);  // Not settled: it goes back with the channel.
     }
 }
@@ -713,9 +711,14 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
     case QUEUE_ITEM_REFUSED:
         queue_client_refused(s, item->attach);
         break;
-    case QUEUE_ITEM_ENDED:
-        queue_client_ended(s, reader_u8(&r) != 0);
+    case QUEUE_ITEM_ENDED: {
+        // A command that has followed a refused open gets this answer too. The attach then has its own.
+        const bool is_deleted = reader_u8(&r) != 0;
+        if (is_deleted || s->was_open || item->attach != 0) {
+            queue_client_ended(s, is_deleted);
+        }
         break;
+    }
     case QUEUE_ITEM_APPLIED:
         is_good = item_applied(s, item, &r);
         break;
@@ -732,7 +735,7 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
         queue_client_active(s, item->attach, reader_u32(&r));
         break;
     case QUEUE_ITEM_QUERY:
-        is_good = read_query(s, item->attach, &r);
+        is_good = !s->was_open || read_query(s, item->attach, &r);  // ATTACHED was lost; the next one repeats this.
         break;
     case QUEUE_ITEM_PROBED: {
         const uint64_t probe = reader_u64(&r);

@@ -63,10 +63,7 @@ static void return_slice(struct queue_session *s)
             queue_settles_add_logged(s, c->id, 0, c->last - held_by(c), outcome(s));
         }
     }
-    queue_settles_push(s);
-    // The leader hurries only the commands that somebody waits for, which an empty settle tells it.
-    const uint32_t ranges = 0;
-    queue_client_push(s, QUEUE_COMMAND_SETTLE, 0, 0, span_of(&ranges, sizeof(ranges)));
+    queue_settles_hurry(s);
 }
 
 static void push_end(struct queue_session *s)
@@ -88,6 +85,13 @@ static void push_end(struct queue_session *s)
     buf_deinit(&body);
 }
 
+bool queue_end_matters(const struct queue_session *s)
+{
+    const struct queue_client_consumer *getter = map_get(&s->consumers, 0);
+    return s->needs_end ||
+           (getter && (queue_numbers_has_unsettled(&getter->numbers) || !list_is_empty(&s->queries)));
+}
+
 void queue_end_push(struct queue_session *s)
 {
     if (s->end_token != 0) {
@@ -96,11 +100,18 @@ void queue_end_push(struct queue_session *s)
         }
         return;
     }
+    // An ended session leaves no trace, so after an election nobody could tell whether these had been
+    // applied.
     if (!s->is_closing || s->is_end_sent || s->pending[QUEUE_STREAM_PUBLISH].count > 0 ||
-        s->pending[QUEUE_STREAM_CONTROL].count > 0) {
+        queue_session_is_settling(s)) {
         return;
     }
-    if (held_by_all(s) <= QUEUE_RETURN_SLICE) {
+    const bool is_last_step = held_by_all(s) <= QUEUE_RETURN_SLICE;
+    const bool may_follow = is_last_step && !s->is_returning && queue_end_matters(s);
+    if (s->pending[QUEUE_STREAM_CONTROL].count > 0 && !may_follow) {
+        return;
+    }
+    if (is_last_step) {
         push_end(s);
         return;
     }

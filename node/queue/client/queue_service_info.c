@@ -5,6 +5,7 @@
 #include "node/queue/figures.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/queue_driver.h"
+#include "node/queue/queue_forecast.h"
 #include "node/queue/queue_position.h"
 #include <stdlib.h>
 
@@ -22,6 +23,7 @@ void queue_question_ask(void *service, const struct queue_target *t, uint32_t ti
     y->deadline = queue_service_now(q) + (uint64_t)timeout_ms * 1000000;
     y->done = done;
     y->ctx = ctx;
+    list_init(&y->commit.link);
     list_add_tail(&q->questions, &y->link);
     q->wants_turn = true;
 }
@@ -38,6 +40,21 @@ void queue_question_renew(void *service, const struct queue_target *t, uint32_t 
     struct queue_service *q = service;
     queue_question_ask(q, t, timeout_ms, done, ctx);
     list_entry(q->questions.prev, struct queue_question, link)->asked.is_renewal = true;
+}
+
+void queue_info_forecast(struct queue_service *q, const struct queue_target *t, uint64_t session,
+                         uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    const struct queue_session *s = session != 0 ? map_get(&q->sessions, session) : NULL;
+    queue_info_renew(q, t, timeout_ms, done, ctx);
+    if (s && s->link->group == t->group) {
+        struct queue_asked *a = &list_entry(q->questions.prev, struct queue_question, link)->asked;
+        a->session = s->id;
+        for (int i = 0; i < QUEUE_STREAMS; i++) {
+            a->seq[i] = queue_pending_last(&s->pending[i]);
+            a->is_forecast |= s->pending[i].count > 0;
+        }
+    }
 }
 
 void queue_info_forwarded(struct queue_service *q, const struct queue_target *t, unsigned conditions, uint32_t timeout_ms,
@@ -67,13 +84,11 @@ static void write_asked(struct buf *to, const struct queue_asked *a)
 {
     buf_u8(to, a->is_renewal);
     if (a->conditions != 0 || a->consumer != 0) {
-        buf_u8(to, a->is_forecast);
+        buf_u8(to, 0);
         buf_u8(to, a->conditions);
         buf_u64(to, a->session.counter);
         buf_u32(to, a->consumer);
         buf_u64(to, a->last);
-    } else if (a->is_forecast) {
-        buf_u8(to, 1);
     }
 }
 
@@ -82,11 +97,23 @@ static struct queue_asked read_asked(const struct queue_item *item)
 {
     struct reader r = reader_of(item->body);
     struct queue_asked a = {.is_renewal = reader_u8(&r) == 1, .session = item->session};
-    a.is_forecast = reader_u8(&r) == 1;
+    (void)reader_u8(&r);  // With this, 0.8.0 asks for a forecast, which the reply refuses.
     a.conditions = reader_u8(&r);
     a.session.counter = reader_u64(&r);
     a.consumer = reader_u32(&r);
     a.last = reader_u64(&r);
+    return a;
+}
+
+// Gives the asker's token in the counter of `asker`.
+static struct queue_asked read_forecast(const struct queue_item *item, struct queue_session_id *asker)
+{
+    struct reader r = reader_of(item->body);
+    struct queue_asked a = {.is_renewal = true, .is_forecast = true, .session = item->session};
+    asker->counter = reader_u64(&r);
+    for (int i = 0; i < QUEUE_STREAMS; i++) {
+        a.seq[i] = reader_u64(&r);
+    }
     return a;
 }
 
@@ -98,6 +125,7 @@ static bool has_under_way(const struct queue_fsm *f, const struct queue_asked *a
 }
 
 // RC_BUSY: the queue is about to be deleted. A declaration asks again until it is gone, and can then make a new one.
+// RC_PENDING: there is no forecast, so the asker must wait for the commit.
 static enum rc leader_info(struct queue_replica *r, const struct queue_asked *a, struct queue_info *info)
 {
     if (a->is_renewal && (queue_unused_is_ending(r) || queue_delete_holds_back(r))) {
@@ -105,13 +133,14 @@ static enum rc leader_info(struct queue_replica *r, const struct queue_asked *a,
     }
     if (a->is_renewal) {
         queue_unused_renew(r);
+        group_hurry(r->handle);  // So that listings soon show the acknowledgements that it has not waited for.
     }
     queue_replica_info(r->service, r->group, info, NULL);
     // Askers hold this against a length limit, which scheduled messages meet when they are due. Listings leave them out.
     info->ready_bytes += queue_fsm_extra(queue_replica_state(r))->schedule.bytes;
     info->position = queue_position(r->term, r->applied);
-    if (a->is_forecast) {
-        info->ready += queue_forecast_ready(r);
+    if (a->is_forecast && !queue_forecast_ready(r, a, &info->ready)) {
+        return RC_PENDING;
     }
     info->under_way = a->consumer != 0 && has_under_way(queue_replica_state(r), a);
     return a->conditions != 0 ? queue_delete_ask(r, a->conditions, info) : RC_OK;
@@ -120,9 +149,10 @@ static enum rc leader_info(struct queue_replica *r, const struct queue_asked *a,
 void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, const struct queue_item *item)
 {
     struct queue_info info = {0};
-    const struct queue_asked asked = read_asked(item);
+    struct queue_session_id asker = item->session;
+    const struct queue_asked asked = item->type == QUEUE_ITEM_FORECAST ? read_forecast(item, &asker) : read_asked(item);
     const enum rc rc = r && queue_replica_serves(r) ? leader_info(r, &asked, &info) : RC_NOT_LEADER;
-    size_t at = queue_lane_begin(lane, QUEUE_ITEM_INFO_REPLY, item->group, item->session, item->attach);
+    size_t at = queue_lane_begin(lane, QUEUE_ITEM_INFO_REPLY, item->group, asker, item->attach);
     buf_u32(&lane->out, rc);
     buf_u32(&lane->out, r ? queue_replica_leader_hint(r) : 0);
     buf_u64(&lane->out, info.ready);
@@ -143,7 +173,7 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
     buf_u64(&lane->out, info.paused_until_ms);
     buf_u64(&lane->out, info.rate_limited_ms);
     buf_u64(&lane->out, info.held_back);
-    buf_u8(&lane->out, rc == RC_OK && queue_forecast_is_possible(r));
+    buf_u8(&lane->out, 0);  // To 0.8.0: the counts are no forecast.
     figures_write_tagged(&lane->out, &info);
     queue_lane_end(lane, at);
 }
@@ -175,6 +205,7 @@ static void read_counts(struct reader *r, struct queue_info *info)
 static void answer(struct queue_question *y, enum rc rc, const struct queue_info *info)
 {
     list_remove(&y->link);
+    list_remove(&y->commit.link);
     queue_link_put(y->target);
     queue_info_fn *done = y->done;
     void *ctx = y->ctx;
@@ -202,7 +233,7 @@ static bool awaits_letters(struct queue_question *y, const struct queue_info *in
     return gone < y->letters.goal && now < y->letters.stalled_at && now < y->letters.until;
 }
 
-// A new leader and the awaited commit end the pause early.
+// A new leader ends the pause early.
 static void ask_later(struct queue_question *y, uint64_t now)
 {
     retry_reset(&y->unanswered);
@@ -222,38 +253,63 @@ static uint64_t deadline_of(const struct queue_question *y)
 
 static uint64_t due_at(const struct queue_question *y)
 {
-    const bool has_news = y->awaits_commit ? y->target->forecasts == 0 : y->leaders_found != y->target->leaders_found;
-    return has_news ? 0 : min_u64(y->ask_at, deadline_of(y));
+    return y->leaders_found != y->target->leaders_found ? 0 : min_u64(y->ask_at, deadline_of(y));
 }
 
-static void counted(struct queue_question *y, const struct queue_info *info, bool can_forecast, uint64_t now)
+static void counted(struct queue_question *y, const struct queue_info *info, uint64_t now)
 {
-    const bool is_spoiled = y->asked.is_forecast && !(can_forecast && y->target->can_forecast);
-    if (is_spoiled || y->target->forecasts == 0) {
-        y->target->can_forecast = can_forecast && !is_spoiled;
-    }
-    if (is_spoiled) {
-        y->awaits_commit = true;
-        ask_later(y, now);
-    } else if (y->letters.is_awaited && awaits_letters(y, info, now)) {
+    if (y->letters.is_awaited && awaits_letters(y, info, now)) {
         y->ask_at = now + retry_longest_ns(RETRY_POLL);
     } else {
         answer(y, RC_OK, info);
     }
 }
 
-// Whether a session that waits for its turn may still hold publishes that a forecast must count. A long list is not searched.
-static bool may_hold_publishes(const struct list *due_sessions, const struct queue_link *l)
+static void on_committed(struct queue_wait *w)
 {
-    enum { SEARCHED_MAX = 64 };
-    uint32_t searched = 0;
-    list_each (item, due_sessions) {
-        const struct queue_session *s = list_entry(item, struct queue_session, dirty);
-        if (++searched > SEARCHED_MAX || (s->link == l && s->forecast_seq > s->sent[QUEUE_STREAM_PUBLISH])) {
-            return true;
+    struct queue_question *y = container_of(w, struct queue_question, commit);
+    y->awaits_commit = false;
+    y->ask_at = 0;
+    y->target->service->wants_turn = true;
+}
+
+// The question is asked again, as an ordinary one, when the session's commands are applied.
+static void give_up_forecast(struct queue_question *y)
+{
+    struct queue_session *s = map_get(&y->target->service->sessions, y->asked.session.counter);
+    y->asked.is_forecast = false;
+    y->commit.done = on_committed;
+    y->awaits_commit = s && queue_session_sync(s, &y->commit);
+    y->ask_at = 0;
+}
+
+// Returns the session if the question can follow its commands to the leader now, and otherwise NULL.
+static struct queue_session *session_to_follow(const struct queue_question *y)
+{
+    struct queue_session *s = map_get(&y->target->service->sessions, y->asked.session.counter);
+    const bool has_sent = s && s->state == SESSION_ATTACHED &&
+                          s->sent[QUEUE_STREAM_PUBLISH] >= y->asked.seq[QUEUE_STREAM_PUBLISH] &&
+                          s->sent[QUEUE_STREAM_CONTROL] >= y->asked.seq[QUEUE_STREAM_CONTROL];
+    return has_sent && queue_session_may_ask_ahead(s) ? s : NULL;
+}
+
+// A forecast is an item of its session, so that it stays behind a large message on the way to another node.
+static void send_question(const struct queue_question *y, struct queue_lane *lane)
+{
+    const struct queue_service_config *c = &y->target->service->config;
+    const struct queue_session_id asker = {.incarnation = c->incarnation, .counter = y->token, .node = c->node_id};
+    size_t at;
+    if (y->asked.is_forecast) {
+        at = queue_lane_begin(lane, QUEUE_ITEM_FORECAST, y->target->group, y->asked.session, y->attempt);
+        buf_u64(&lane->out, y->token);
+        for (int i = 0; i < QUEUE_STREAMS; i++) {
+            buf_u64(&lane->out, y->asked.seq[i]);
         }
+    } else {
+        at = queue_lane_begin(lane, QUEUE_ITEM_INFO, y->target->group, asker, y->attempt);
+        write_asked(&lane->out, &y->asked);
     }
-    return false;
+    queue_lane_end(lane, at);
 }
 
 static bool is_given_up(const struct queue_question *y)
@@ -269,40 +325,36 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
         answer(y, RC_TIMEOUT, &info);
         return;
     }
-    struct queue_place place;
     y->leaders_found = y->target->leaders_found;
-    y->asked.is_forecast = y->asked.is_renewal && y->target->forecasts > 0;
-    if (y->asked.is_forecast && (may_hold_publishes(&q->overdue_sessions, y->target) ||
-                           may_hold_publishes(&q->dirty_sessions, y->target))) {
-        y->target->can_forecast = false;  // The question would pass them, so it waits for their commit.
+    const struct queue_session *followed = y->asked.is_forecast ? session_to_follow(y) : NULL;
+    struct queue_place place = followed ? followed->place : (struct queue_place){0};
+    if (y->asked.is_forecast && !followed) {
+        give_up_forecast(y);
     }
-    y->awaits_commit = y->asked.is_forecast && !y->target->can_forecast;
     if (map_get(&q->deleted, y->target->group)) {
         answer(y, RC_NOT_FOUND, &info);
     } else if (queue_home_is_down(y->target) || is_given_up(y)) {
         answer(y, RC_NOT_CONNECTED, &info);
-    } else if (y->awaits_commit || !queue_link_place(y->target, &place)) {
+    } else if (y->awaits_commit || (!followed && !queue_link_place(y->target, &place))) {
         ask_later(y, now);
     } else if (place.local) {
-        if (leader_info(place.local, &y->asked, &info) != RC_OK) {
-            ask_later(y, now);
-            return;
-        }
+        const enum rc rc = leader_info(place.local, &y->asked, &info);
         info.leader_node = q->config.node_id;
-        counted(y, &info, queue_forecast_is_possible(place.local), now);
+        if (rc == RC_OK) {
+            counted(y, &info, now);
+        } else if (rc == RC_PENDING) {
+            give_up_forecast(y);
+        } else {
+            ask_later(y, now);
+        }
     } else {
-        struct queue_session_id id = {.incarnation = q->config.incarnation,
-                                      .counter = y->token,
-                                      .node = q->config.node_id};
         if (place.node != y->asked_node) {
             retry_reset(&y->unanswered);
         }
         y->asked_node = place.node;
         y->ask_at = retry_later(&y->unanswered, RETRY_FAILED, now);
         y->attempt += y->asked.conditions != 0;
-        const size_t at = queue_lane_begin(place.lane, QUEUE_ITEM_INFO, y->target->group, id, y->attempt);
-        write_asked(&place.lane->out, &y->asked);
-        queue_lane_end(place.lane, at);
+        send_question(y, place.lane);
     }
 }
 
@@ -343,7 +395,7 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
         uint32_t hint = reader_u32(&r);
         struct queue_info info;
         read_counts(&r, &info);
-        const bool can_forecast = reader_left(&r) > 0 && reader_u8(&r) != 0;
+        (void)reader_take(&r, reader_left(&r) > 0);  // Whether 0.8.0 could forecast.
         figures_read_tagged(&r, &info);
         if (rc == RC_OK && item->attach != y->attempt && queue_failed_condition(y->asked.conditions, &info) != 0) {
             // This refusal is not final, because a later attempt may delete the queue. The answer to the last one is
@@ -356,7 +408,11 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
             q->metrics.bad_items++;
         } else if (rc == RC_OK) {
             info.leader_node = y->asked_node;  // Asked of one at a time; a late answer of another is as good.
-            counted(y, &info, can_forecast, queue_service_now(q));
+            counted(y, &info, queue_service_now(q));
+        } else if (rc == RC_PENDING) {
+            if (y->asked.is_forecast) {
+                give_up_forecast(y);
+            }
         } else {
             y->target->leader_node = hint;
             ask_later(y, queue_service_now(q));

@@ -69,6 +69,9 @@ static void translate_settle(struct queue_session *s, uint32_t consumer, uint64_
     }
     uint64_t log_first, log_last;
     while (first <= last && queue_numbers_settle(&c->numbers, &first, last, &log_first, &log_last)) {
+        if (how != QUEUE_ACK) {
+            s->needs_end = true;  // The end puts what has come back in order.
+        }
         if (how == QUEUE_ABANDON) {
             add_settle(s, running, consumer, 0, c->last, QUEUE_RETURN);
         } else if (how == QUEUE_UNSENT && running) {
@@ -153,5 +156,23 @@ void queue_settles_push(struct queue_session *s)
     if (modifies) {
         buf_deinit(&s->modification);
         queue_session_charge(s, s->service->config.budget);
+    }
+}
+
+// The leader starts no sync for acknowledgements unless it is told that somebody waits, by an empty settle.
+void queue_settles_hurry(struct queue_session *s)
+{
+    queue_settles_push(s);
+    const struct queue_pending *pending = &s->pending[QUEUE_STREAM_CONTROL];
+    if (pending->count == 0 || s->state == SESSION_ENDED || s->is_end_sent) {
+        return;
+    }
+    const struct queue_pending_item *last = queue_pending_at(pending, queue_pending_last(pending));
+    struct queue_command c;
+    if (last->kind == QUEUE_COMMAND_SETTLE &&
+        queue_command_decode(span_of(last->ptr, last->len), &c) == RC_OK && c.settle.count > 0 &&
+        !(c.fixed.flags & QUEUE_FLAG_TRANSACTIONAL)) {
+        const uint32_t ranges = 0;
+        queue_client_push(s, QUEUE_COMMAND_SETTLE, 0, 0, span_of(&ranges, sizeof(ranges)));
     }
 }

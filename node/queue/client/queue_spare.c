@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Spare sessions, for applications that open a channel for each message.
 //
-// Opening and ending a session cost a commit each. So a closed session that has never held a message stays
+// Opening and ending a session cost a commit each. So a closed session whose end would change nothing stays
 // open for a moment once all its commands are applied, and the next channel of this worker that needs the
-// queue takes it over. The queue sees one session that goes on publishing.
+// queue takes it over. The queue sees one session that goes on.
 #include "node/base/units.h"
 #include "node/queue/wire/queue_parts.h"
 
@@ -16,7 +16,7 @@ static bool is_spare(const struct queue_session *s)
 
 static bool is_like_new(const struct queue_session *s)
 {
-    return s->state == SESSION_ATTACHED && !s->has_consumed && !s->has_given_up && !s->is_end_sent &&
+    return s->state == SESSION_ATTACHED && !queue_end_matters(s) && !s->has_given_up && !s->is_end_sent &&
            !s->is_paused && !s->is_full && s->pending[QUEUE_STREAM_PUBLISH].count == 0 &&
            s->pending[QUEUE_STREAM_CONTROL].count == 0 && list_is_empty(&s->waits);
 }
@@ -57,6 +57,12 @@ struct queue_session *queue_spare_take(struct queue_service *q, uint64_t group)
     s->spare_until = 0;
     s->is_closing = false;
     s->publish_base = s->applied[QUEUE_STREAM_PUBLISH];
+    s->has_sent_get = false;
+    struct queue_client_consumer *getter = map_get(&s->consumers, 0);
+    if (getter) {
+        queue_numbers_deinit(&getter->numbers);
+        queue_numbers_init(&getter->numbers);
+    }
     return s;
 }
 

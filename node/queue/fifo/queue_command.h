@@ -249,6 +249,19 @@ static inline bool queue_command_has_session(uint8_t kind)
 // RC_MALFORMED if the bytes are not exactly one command of a known kind and version. Of an enqueue only fixed parts and
 // lengths are looked at.
 MUST_USE enum rc queue_command_decode(struct span payload, struct queue_command *out);
+// Whether a session may send it before it knows that it is open. If the answer is lost, the command may be applied
+// again in another session, which must do no harm.
+static inline bool queue_command_may_follow_open(uint8_t kind)
+{
+    return kind == QUEUE_COMMAND_GET || kind == QUEUE_COMMAND_CHECKOUT || kind == QUEUE_COMMAND_CREDIT;
+}
+// One of the `settle.count` ranges of a command that has `settle`.
+static inline struct queue_settle_wire queue_command_range(const struct queue_command *c, uint32_t i)
+{
+    struct queue_settle_wire w;
+    memcpy(&w, c->settle.ranges.ptr + i * sizeof(w), sizeof(w));
+    return w;
+}
 // The parts of an enqueue a consumer sees. `delivery_count` is set to its failures in earlier queues. RC_MALFORMED.
 MUST_USE enum rc queue_message_decode(struct span payload, struct queue_message *out);
 // All of an enqueue, for dead-lettering. The routing keys and their BCC marks are kept in `keys`, which is overwritten.

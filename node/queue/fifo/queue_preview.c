@@ -9,6 +9,7 @@
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_rejections.h"
 
 enum {
     IDS_MAX = 4096,      // With more deduplication ids than this, the copy has none.
@@ -43,6 +44,15 @@ static uint64_t copy_head(struct queue_ready *to, const struct queue_ready *from
                 count++;
             }
         }
+    }
+    return count;
+}
+
+static uint32_t count_buckets(const struct queue_ready *ready)
+{
+    uint32_t count = 0;
+    for (uint32_t priority = QUEUE_PRIORITIES_CLASSIC; queue_ready_below(ready, &priority) != NULL;) {
+        count++;
     }
     return count;
 }
@@ -91,6 +101,7 @@ bool queue_preview_init(struct queue_preview *p, struct queue_fsm *f, uint32_t r
     view.extra = f->extra ? &extra : NULL;
     queue_ready_init(&view.ready);
     p->copied_ready = copy_head(&view.ready, &f->ready, ready_max);
+    p->omits_priorities = count_buckets(&view.ready) < count_buckets(&f->ready);
     copy_state(&p->fsm, &view);
     queue_ready_clear(&view.ready);
 
@@ -131,14 +142,22 @@ static bool withholds_message(const struct queue_preview *p, const struct queue_
     return false;
 }
 
+// A delayed message that becomes ready here could be sent without ever being among the ready ones.
+static bool releases_message(const struct queue_preview *p, int64_t now_ms)
+{
+    return p->omitted_due_ms <= now_ms || queue_fsm_schedule_due(&p->fsm) <= now_ms;
+}
+
 static bool is_supported(const struct queue_preview *p, const struct queue_command *c)
 {
     const int64_t now_ms = c->fixed.stamp_ms > p->fsm.stamp_ms ? c->fixed.stamp_ms : p->fsm.stamp_ms;
     switch (c->fixed.kind) {
     case QUEUE_COMMAND_ENQUEUE:
-        // A delayed message that becomes ready here could be sent without ever being among the ready ones.
         return !p->omits_ids && c->enqueue.fixed.restored == QUEUE_NOT_RESTORED &&
-               p->omitted_due_ms > now_ms && queue_fsm_schedule_due(&p->fsm) > now_ms;
+               !releases_message(p, now_ms);
+    case QUEUE_COMMAND_TICK:
+        return !p->omits_priorities && !releases_message(p, now_ms) &&
+               queue_fsm_extra(&p->fsm)->delayed.count == 0 && !queue_fsm_has_rejections(&p->fsm);
     case QUEUE_COMMAND_SETTLE:
         // The message could be sent again before the state has its annotations.
         return !(c->fixed.flags & QUEUE_FLAG_MODIFIES) && !withholds_message(p, c);
@@ -170,10 +189,16 @@ enum queue_preview_result queue_preview_apply(struct queue_preview *p, uint64_t 
         return QUEUE_PREVIEW_UNSUPPORTED;
     }
     const uint32_t ahead_max = queue_fsm_ahead_max(&p->fsm);
+    const uint32_t listed = (uint32_t)p->fsm.ready_count + p->fsm.busy->departed;
     queue_fsm_apply_command(&p->fsm, index, &c, fx);
     // A lower bound may be committed while later entries that relied on the old one are lost. Without
     // sessions, the state forgets how many messages have left.
     if (queue_fsm_ahead_max(&p->fsm) < ahead_max || !p->fsm.busy) {
+        return QUEUE_PREVIEW_UNSUPPORTED;
+    }
+    // A tick may also expire messages that are not at the head.
+    if (c.fixed.kind == QUEUE_COMMAND_TICK &&
+        (uint32_t)p->fsm.ready_count + p->fsm.busy->departed != listed) {
         return QUEUE_PREVIEW_UNSUPPORTED;
     }
     const bool is_used_up =

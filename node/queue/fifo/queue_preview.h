@@ -14,6 +14,7 @@ struct queue_preview {
     uint32_t first_departed;  // fsm.busy->departed when it was made.
     int64_t omitted_due_ms;   // When the first delayed message that it lacks is due.
     bool omits_ids;           // It cannot tell which publishes are duplicates.
+    bool omits_priorities;    // It lacks the first message of some priority, which a tick would look at.
 };
 
 // How many items a copy with `ready_max` ready messages would have to encode; a measure of its cost.

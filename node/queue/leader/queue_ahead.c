@@ -8,31 +8,25 @@
 // preview waits at that entry. The leader raises `ahead_max` when half of it is in use, and lowers
 // it when it is not needed, because that many messages are marked as redelivered after a crash.
 #include "node/queue/fifo/queue_fsm_pace.h"
-#include "node/queue/fifo/queue_preview.h"
 #include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
+#include "node/queue/leader/queue_lookahead.h"
 #include <stdlib.h>
 
 enum {
     AHEAD_MIN = 16,
-    AHEAD_FACTOR = 4,          // The bound is this multiple of what was needed.
-    MISSES_BEFORE = 2,         // A single acknowledgement does not make a queue run ahead.
-    COST_MAX = 50000,          // A larger state would take more than a few milliseconds to copy.
-    PAUSE_NS_PER_COST = 1000,  // Between two copies, which keeps them below a tenth of the worker's time.
+    AHEAD_FACTOR = 4,   // The bound is this multiple of what was needed.
+    MISSES_BEFORE = 2,  // A single acknowledgement does not make a queue run ahead.
     REVIEW_NS = 1000 * QUEUE_NS_PER_MS,
     TRANSFER_NS = 1000 * QUEUE_NS_PER_MS,  // A transfer of the lead has ended or failed by then.
 };
 
 struct queue_ahead {
-    struct queue_preview preview;
-    bool has_preview;
+    struct queue_lookahead look;
     bool is_waiting;               // The last entry's effects are not passed on yet.
     struct queue_effects effects;  // Of the last entry.
-    uint64_t index;                // The last entry that the preview has applied.
     uint64_t passed_index;         // The last entry that was passed on,
     uint32_t departed;             // and how many messages had left the preview's ready list by then.
-    uint64_t copy_from_index;      // No copy is made before this entry is applied,
-    uint64_t copy_from_ns;         // or before this time.
     uint64_t bound_index;          // Of the last QUEUE_COMMAND_AHEAD.
     uint64_t review_at;
     uint32_t misses;  // How often the bound has held a delivery back.
@@ -134,7 +128,7 @@ void queue_ahead_proposed(struct queue_server *v, const struct queue_command *c)
     struct queue_ahead *a = ahead_of(r);
     if (!(a && a->is_wanted)) {
         if (!r->leading->awaits_sync || !would_deliver(v, c) || !is_allowed(r)) {
-            if (a && a->has_preview) {
+            if (a && a->look.has_preview) {
                 queue_replica_mark(r);
             }
             return;
@@ -157,16 +151,23 @@ static uint32_t distance(const struct queue_replica *r, uint32_t departed)
     return ahead > 0 ? (uint32_t)ahead : 0;
 }
 
-// After a cancel, a session gives back what it has not seen. If that is nothing, the consumer has gone.
-static bool is_for_former_consumer(const struct queue_replica *r, const struct queue_command *c)
+// After a cancel, a session gives back what it has not seen, which is mostly nothing.
+static bool returns_nothing(const struct queue_replica *r, const struct queue_command *c)
 {
-    struct queue_settle_wire w;
-    memcpy(&w, c->settle.ranges.ptr, sizeof(w));
-    if (c->settle.count > 1 || w.how != QUEUE_UNSEEN || w.last != UINT64_MAX) {
-        return false;
+    const struct queue_settle_wire w = queue_command_range(c, 0);
+    return c->settle.count == 1 && w.how == QUEUE_UNSEEN && w.last == UINT64_MAX &&
+           queue_settle_is_void(queue_replica_state(r), c, 0);
+}
+
+// Whether the acknowledgements of this consumer can make the queue deliver another message.
+static bool may_free_message(const struct queue_fsm *f, const struct queue_command *c, uint32_t consumer)
+{
+    if (f->settings.is_single_active || !ready_form(f)->is_plain) {
+        return true;
     }
-    struct queue_fsm_session *s = queue_fsm_session_find(queue_replica_state(r), c->session);
-    return s && !queue_fsm_consumer_find(s, w.consumer);
+    struct queue_fsm_session *s = consumer != 0 ? queue_fsm_session_find(f, c->session) : NULL;
+    const struct queue_fsm_consumer *found = s ? queue_fsm_consumer_find(s, consumer) : NULL;
+    return consumer != 0 && !(found && found->is_cancelled);
 }
 
 // A session sends an empty settle when it waits for the earlier ones.
@@ -177,28 +178,27 @@ bool queue_ahead_can_wait(const struct queue_replica *r, struct span settle)
         (c.fixed.flags & QUEUE_FLAG_TRANSACTIONAL)) {
         return false;
     }
-    if (is_for_former_consumer(r, &c)) {
+    if (returns_nothing(r, &c)) {
         return true;
     }
+    const struct queue_fsm *f = queue_replica_state(r);
+    bool is_awaited = false;
     for (uint32_t i = 0; i < c.settle.count; i++) {
-        struct queue_settle_wire w;
-        memcpy(&w, c.settle.ranges.ptr + i * sizeof(w), sizeof(w));
+        const struct queue_settle_wire w = queue_command_range(&c, i);
         if (w.how != QUEUE_ACK) {
             return false;
         }
+        is_awaited = is_awaited || (f->ready_count > 0 && may_free_message(f, &c, w.consumer));
     }
-    const struct queue_fsm *f = queue_replica_state(r);
     const struct queue_ahead *a = ahead_of(r);
-    return f->ready_count == 0 ||
-           (a && a->has_preview && !a->is_waiting && distance(r, a->departed) < queue_fsm_ahead_max(f) / 2);
+    return !is_awaited || (a && a->look.has_preview && !a->is_waiting &&
+                           distance(r, a->departed) < queue_fsm_ahead_max(f) / 2);
 }
 
 static void drop_preview(struct queue_ahead *a)
 {
-    if (a->has_preview) {
-        queue_preview_deinit(&a->preview);
-    }
-    a->has_preview = a->is_waiting = false;
+    queue_lookahead_end(&a->look);
+    a->is_waiting = false;
 }
 
 void queue_ahead_free(struct queue_replica *r)
@@ -254,22 +254,10 @@ bool queue_ahead_has_stopped(struct queue_replica *r)
 
 static bool make_preview(struct queue_replica *r, struct queue_ahead *a)
 {
-    const uint64_t now = queue_service_now(r->service);
-    struct entry e;
-    if (!a->is_wanted || r->applied < a->copy_from_index || now < a->copy_from_ns ||
-        !queue_replica_state(r)->busy || group_entry(r->handle, r->applied + 1, &e) != RC_OK) {
-        return false;
-    }
     // Enough for several commits, so that the cost of the copy is spread over many deliveries.
-    const uint32_t ready_max = AHEAD_FACTOR * queue_fsm_ahead_max(r->fsm) + 2 * LIMIT_CHECKOUT_MESSAGES;
-    const uint64_t cost = queue_preview_cost(r->fsm, ready_max);
-    if (cost > COST_MAX || !queue_preview_init(&a->preview, r->fsm, ready_max)) {
-        return false;
-    }
-    a->has_preview = true;
-    a->index = r->applied;
-    a->copy_from_ns = now + cost * PAUSE_NS_PER_COST;
-    return true;
+    const uint32_t ready_max =
+        AHEAD_FACTOR * queue_fsm_ahead_max(queue_replica_state(r)) + 2 * LIMIT_CHECKOUT_MESSAGES;
+    return a->is_wanted && queue_lookahead_begin(&a->look, r, ready_max);
 }
 
 // The leader's side of a consumer of the preview. NULL if it is not attached here or not committed yet.
@@ -298,12 +286,12 @@ static void pass_get(struct queue_replica *r, const struct queue_preview *p, str
 
 static void pass_on(struct queue_replica *r, struct queue_ahead *a)
 {
-    a->passed_index = a->index;
-    a->departed = a->preview.fsm.busy->departed;
-    for (uint32_t i = 0; i < a->effects.count && a->index > r->applied; i++) {
+    a->passed_index = a->look.index;
+    a->departed = a->look.preview.fsm.busy->departed;
+    for (uint32_t i = 0; i < a->effects.count && a->look.index > r->applied; i++) {
         const struct queue_effect *e = &a->effects.items[i];
         if (e->kind == QUEUE_EFFECT_QUERY) {
-            pass_get(r, &a->preview, e->session);
+            pass_get(r, &a->look.preview, e->session);
         } else if (e->kind == QUEUE_EFFECT_DELIVER && e->consumer->id != 0) {
             struct queue_server_consumer *c = consumer_of(r, e->consumer);
             if (c && queue_early_add(c, e->consumer, 0) > 0) {
@@ -313,27 +301,10 @@ static void pass_on(struct queue_replica *r, struct queue_ahead *a)
     }
 }
 
-// Returns false if there is no next entry, or the preview has ended.
 static bool apply_next(struct queue_replica *r, struct queue_ahead *a)
 {
-    struct entry e;
-    const enum rc rc = group_entry(r->handle, a->index + 1, &e);
-    if (rc != RC_OK && rc != RC_COLD && a->index >= r->applied) {
-        return false;
-    }
-    a->index++;
     queue_effects_reset(&a->effects);
-    enum queue_preview_result result = QUEUE_PREVIEW_UNSUPPORTED;
-    if (rc == RC_OK && !(e.flags & RECORD_FLAG_DAMAGED)) {
-        result = e.kind == RECORD_ENTRY ? queue_preview_apply(&a->preview, a->index, e.payload, &a->effects)
-                                        : QUEUE_PREVIEW_EXACT;
-    }
-    if (result == QUEUE_PREVIEW_EXACT) {
-        return true;
-    }
-    drop_preview(a);
-    a->copy_from_index = result == QUEUE_PREVIEW_USED_UP ? 0 : a->index;
-    return false;
+    return queue_lookahead_next(&a->look, r, &a->effects);
 }
 
 static uint32_t bound_for(uint32_t needed)
@@ -347,7 +318,8 @@ static void advance(struct queue_replica *r, struct queue_ahead *a)
 {
     const uint32_t bound = queue_fsm_ahead_max(queue_replica_state(r));
     while (a->is_waiting || apply_next(r, a)) {
-        const uint32_t needed = a->index > r->applied ? distance(r, a->preview.fsm.busy->departed) : 0;
+        const uint32_t needed =
+            a->look.index > r->applied ? distance(r, a->look.preview.fsm.busy->departed) : 0;
         a->peak = needed > a->peak ? needed : a->peak;
         a->misses += needed > bound && !a->is_waiting;
         // From half of the bound on, every acknowledgement starts a sync (queue_ahead_can_wait).
@@ -371,7 +343,7 @@ void queue_ahead_advance(struct queue_replica *r)
     struct queue_ahead *a = ahead_of(r);
     if (serving && serving->woken_index != r->applied) {
         serving->woken_index = r->applied;
-        if (queue_replica_state(r)->ready_count > 0 && !(a && a->has_preview)) {
+        if (queue_replica_state(r)->ready_count > 0 && !(a && a->look.has_preview)) {
             group_hurry(r->handle);  // A message may now wait for an acknowledgement that was not hurried.
         }
         for (struct list *item; (item = list_pop(&serving->commit_waiters)) != NULL;) {
@@ -381,10 +353,10 @@ void queue_ahead_advance(struct queue_replica *r)
     if (!a || !is_allowed(r) || !queue_ahead_is_in_time(r)) {
         return;
     }
-    if (a->has_preview) {
+    if (a->look.has_preview) {
         advance(r, a);
     }
-    if (!a->has_preview && make_preview(r, a)) {
+    if (!a->look.has_preview && make_preview(r, a)) {
         advance(r, a);
     }
 }

@@ -1,88 +1,85 @@
 // SPDX-License-Identifier: Apache-2.0
-// Counts that include the publishes which are not committed yet, for applications that declare a queue before
-// each message.
+// Counts that include commands which are not committed yet, for applications that declare a queue before each
+// message.
 //
-// A question follows the publishes of its worker to the leader, so the leader has proposed them when it is
-// asked. In a queue that takes every message, each of them goes to a waiting consumer or becomes ready, which
-// the leader can work out at once. Each answer says whether the queue is such a one. Otherwise, and whenever
-// a publish may not have arrived, the question waits until the publishes are applied.
-#include "node/queue/queue_forecast.h"
-#include "node/base/minmax.h"
-#include "node/queue/fifo/queue_fsm_pace.h"
+// The leader applies its log to a preview of the state until that has the session's commands, and reads the
+// count there. So limits, expiry and waiting consumers have the effect that they will have. The preview is
+// not that of queue_ahead.c, which must stop at its bound. It moves only when a count is asked for.
+#include "node/base/units.h"
 #include "node/queue/leader/queue_leader.h"
+#include "node/queue/leader/queue_lookahead.h"
+#include <stdlib.h>
 
-// ---- the session's side ----
+enum {
+    READY_MAX = 2048,   // A full queue drops one for each publish, and then needs a new copy.
+    BEHIND_MAX = 1024,  // For more entries than this, a new copy is cheaper.
+};
+#define IDLE_NS NS_PER_S
 
-bool queue_session_forecast(struct queue_session *s)
+struct queue_forecast {
+    struct queue_lookahead look;
+    uint64_t used_at;
+};
+
+static struct queue_forecast *forecast_of(const struct queue_replica *r)
 {
-    if (queue_session_number(s) == 0) {
-        return false;  // Its type has a driver.
+    return r->leading->duties ? r->leading->duties->forecast : NULL;
+}
+
+static bool has_commands(const struct queue_fsm *f, const struct queue_asked *a)
+{
+    const struct queue_fsm_session *s = queue_fsm_session_find(f, a->session);
+    return s && s->seq[QUEUE_STREAM_PUBLISH] >= a->seq[QUEUE_STREAM_PUBLISH] &&
+           s->seq[QUEUE_STREAM_CONTROL] >= a->seq[QUEUE_STREAM_CONTROL];
+}
+
+static bool reach(struct queue_replica *r, struct queue_lookahead *l, const struct queue_asked *a)
+{
+    while (l->has_preview && !has_commands(&l->preview.fsm, a)) {
+        if (!queue_lookahead_next(l, r, NULL)) {
+            return false;
+        }
     }
-    const struct queue_pending *publishes = &s->pending[QUEUE_STREAM_PUBLISH];
-    if (!s->link->can_forecast || s->state != SESSION_ATTACHED || publishes->count == 0 ||
-        s->unforeseeable_seq >= publishes->first || s->settles_count > 0 ||
-        s->pending[QUEUE_STREAM_CONTROL].count > 0) {
+    return l->has_preview;
+}
+
+bool queue_forecast_ready(struct queue_replica *r, const struct queue_asked *a, uint64_t *ready)
+{
+    if (has_commands(queue_replica_state(r), a)) {
+        return true;
+    }
+    if (!forecast_of(r)) {
+        queue_lead_duties(r)->forecast = mem_zalloc(sizeof(struct queue_forecast));
+        queue_replica_mark(r);
+    }
+    struct queue_lookahead *l = &forecast_of(r)->look;
+    forecast_of(r)->used_at = queue_service_now(r->service);
+    if (l->index + BEHIND_MAX < r->applied) {
+        queue_lookahead_end(l);
+    }
+    if (!reach(r, l, a) && (l->has_preview || !queue_lookahead_begin(l, r, READY_MAX) || !reach(r, l, a))) {
         return false;
     }
-    s->link->forecasts += s->forecast_seq == 0;
-    s->forecast_seq = queue_pending_last(publishes);
+    *ready = l->preview.fsm.ready_count + l->preview.omitted_ready;
     return true;
 }
 
-// A question can pass a large message on its way to another node.
-void queue_forecast_published(struct queue_session *s, const struct queue_publish *p, uint64_t seq)
+uint64_t queue_forecast_turn(struct queue_replica *r, uint64_t now)
 {
-    enum { SMALL_BYTES = 16 << 10 };
-    if (p->expiry_ms >= 0 || p->delay_ms > 0 ||
-        p->header.len + p->body.len + p->body_more.len > SMALL_BYTES) {
-        s->unforeseeable_seq = seq;
+    const struct queue_forecast *f = forecast_of(r);
+    if (f && now < f->used_at + IDLE_NS) {
+        return f->used_at + IDLE_NS;
     }
+    queue_forecast_free(r);
+    return UINT64_MAX;
 }
 
-void queue_forecast_end(struct queue_session *s)
+void queue_forecast_free(struct queue_replica *r)
 {
-    s->link->forecasts -= s->forecast_seq != 0;
-    s->forecast_seq = 0;
-}
-
-void queue_forecast_spoil(struct queue_session *s)
-{
-    if (s->forecast_seq != 0) {
-        s->link->can_forecast = false;
+    struct queue_forecast *f = forecast_of(r);
+    if (f) {
+        queue_lookahead_end(&f->look);
+        free(f);
+        r->leading->duties->forecast = NULL;
     }
-}
-
-// ---- the leader's side ----
-
-bool queue_forecast_is_possible(struct queue_replica *r)
-{
-    const struct queue_fsm *f = queue_replica_state(r);
-    const struct queue_settings *s = &f->settings;
-    const struct queue_serving *serving = r->leading->serving;
-    const bool takes_everything = s->max_length < 0 && s->max_length_bytes < 0 && !s->has_message_ttl &&
-                                  s->deduplication_window_ms == 0 &&
-                                  !queue_rules_restrict(queue_rules_of(s)) && !f->may_expire &&
-                                  !queue_fsm_has_pace(f);
-    const bool has_proposed_all =
-        !r->wanted && !group_is_full(r->handle) &&
-        (!serving || (serving->held.count == 0 && list_is_empty(&serving->stopped)));
-    return takes_everything && has_proposed_all;
-}
-
-uint64_t queue_forecast_ready(const struct queue_replica *r)
-{
-    const struct queue_fsm *f = queue_replica_state(r);
-    uint64_t left = r->leading->unapplied_enqueues;
-    if (!f->busy || (f->ready_count > 0 && !f->has_more)) {  // A consumer that waits is in its slow start.
-        return left;
-    }
-    list_each(item, &f->busy->classes)
-    {
-        const struct list *waiting = &list_entry(item, struct queue_class, link)->waiting;
-        for (const struct list *l = waiting->next; l != waiting && left > 0; l = l->next) {
-            const struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, waiting);
-            left -= min_u64(left, c->prefetch > 0 ? c->prefetch - c->held : c->credit);
-        }
-    }
-    return left;
 }

@@ -193,7 +193,9 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     const bool lazy = is_lazy(r, &fixed);
     const bool can_wait = !lazy && (is_first_configuration(r, fixed.kind) ||
                                     (fixed.kind == QUEUE_COMMAND_SETTLE && queue_ahead_can_wait(r, payload)));
-    const bool is_unsynced = !lazy && queue_sync_is_skipped(r, &fixed);
+    const enum queue_restart_effect effect =
+        lazy || fixed.kind == QUEUE_COMMAND_ENQUEUE ? QUEUE_MUST_LAST : queue_restart_effect(r, &fixed, payload);
+    const bool is_unsynced = !lazy && (effect != QUEUE_MUST_LAST || queue_sync_is_skipped(r, &fixed));
     enum rc rc = (lazy ? group_propose_lazy : is_unsynced ? group_propose_unsynced : can_wait ? group_propose_unhurried : group_propose)(
         r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
     if (rc == RC_OK && !lazy && fixed.kind == QUEUE_COMMAND_ENQUEUE) {
@@ -203,7 +205,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     }
     if (rc == RC_OK) {
         r->leading->awaits_sync = !lazy && !is_unsynced;
-        r->leading->unapplied_enqueues += fixed.kind == QUEUE_COMMAND_ENQUEUE;
+        r->leading->has_moved_nothing = effect == QUEUE_MOVES_NOTHING;
         r->service->metrics.commands_proposed++;
     } else {
         r->service->metrics.commands_refused++;
@@ -440,7 +442,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     static uint64_t (*const duties[])(struct queue_replica *, uint64_t) = {
         queue_engine_turn, queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned,
         queue_unused_turn, queue_ahead_turn, queue_sync_turn,    queue_forget_turn, queue_pace_turn,
-        queue_delete_turn, queue_kept_turn};
+        queue_delete_turn, queue_kept_turn,  queue_forecast_turn};
     uint64_t wake_at = r->leading->nodes_at > now ? r->leading->nodes_at : UINT64_MAX;
     for (size_t i = 0; i < sizeof(duties) / sizeof(duties[0]); i++) {
         const uint64_t at = duties[i](r, now);
@@ -482,6 +484,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     queue_forward_stop(r);
     timer_cancel(&r->service->timers, &l->timer);
     queue_ahead_free(r);
+    queue_forecast_free(r);
     queue_heads_forget(r);
     free(l->duties ? l->duties->forgetting : NULL);
     free(l->duties);

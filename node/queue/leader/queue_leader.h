@@ -42,6 +42,8 @@ struct queue_duties {
     struct queue_ahead *ahead;    // While it delivers early.
     uint64_t ahead_paused_until;  // It does not before this time, because of a transfer.
 
+    struct queue_forecast *forecast;  // While declarations ask for counts that are not committed.
+
     struct queue_forwarding *forwarding;
     uint32_t transfer_to;   // The node that is to lead once no dead letter is under way; 0: none.
     uint64_t transfer_by;   // The transfer starts at this time at the latest.
@@ -145,6 +147,12 @@ bool queue_ahead_has_stopped(
     struct queue_replica *r);                    // At an orderly stop. If not, it is to be called again.
 void queue_ahead_free(struct queue_replica *r);  // Before the replica stops leading.
 
+// queue_forecast.c
+// Sets `*ready` to what it will be after the commands that `a` names. Returns false if that is not known yet.
+bool queue_forecast_ready(struct queue_replica *r, const struct queue_asked *a, uint64_t *ready);
+uint64_t queue_forecast_turn(struct queue_replica *r, uint64_t now);
+void queue_forecast_free(struct queue_replica *r);  // Before the replica stops leading.
+
 // queue_early.c: a consumer's early deliveries.
 // Adds what the consumer holds in the preview with a number above `after`, unless it is known. Returns how
 // many.
@@ -220,6 +228,18 @@ bool queue_sync_is_skipped(const struct queue_replica *r, const struct queue_com
 bool queue_sync_is_settled(const struct queue_replica *r);  // The log says what the settings ask for.
 uint64_t queue_sync_turn(struct queue_replica *r, uint64_t now);
 void queue_sync_restart(struct queue_replica *r, uint64_t index);  // The node started at this entry.
+
+// queue_undone.c
+enum queue_restart_effect {
+    QUEUE_MUST_LAST,      // It is applied only after its sync, unless a setting says otherwise.
+    QUEUE_NEED_NOT_LAST,  // A restart would make up for its loss.
+    QUEUE_MOVES_NOTHING,  // The same, and the next command can be judged before this one is applied.
+};
+// For a command that is about to be proposed. `fixed` has its stamp.
+enum queue_restart_effect queue_restart_effect(const struct queue_replica *r,
+                                               const struct queue_command_wire *fixed, struct span payload);
+// Whether that range of the command names no delivery that its session holds.
+bool queue_settle_is_void(const struct queue_fsm *f, const struct queue_command *c, uint32_t range);
 
 // queue_deleted.c: for any replica, just before it ends because its queue has been deleted.
 void queue_deleted_report(const struct queue_replica *r);

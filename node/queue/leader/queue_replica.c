@@ -375,13 +375,15 @@ enum rc queue_server_command(struct queue_server *v, struct span payload)
         c.fixed.kind == QUEUE_COMMAND_OPEN || queue_command_is_copy(&c) || !queue_session_id_equal(c.session, v->id)) {
         return RC_MALFORMED;
     }
-    if (!v->fsm) {
+    if (!v->fsm && (!queue_command_may_follow_open(c.fixed.kind) || queue_delete_holds_back(r))) {
         return RC_GAP;
     }
     enum queue_stream stream = queue_command_stream(c.fixed.kind);
     if (c.fixed.seq <= v->accepted[stream]) {
-        RARE_BRANCH(session_command_is_repeated);
-        r->service->metrics.commands_repeated++;
+        if (!queue_command_may_follow_open(c.fixed.kind)) {  // Those are sent twice on purpose.
+            RARE_BRANCH(session_command_is_repeated);
+            r->service->metrics.commands_repeated++;
+        }
         return RC_STALE;
     }
     if (c.fixed.seq != v->accepted[stream] + 1) {
@@ -528,7 +530,7 @@ void queue_replica_item(struct queue_service *q, const struct queue_item *item)
 {
     struct queue_replica *r = map_get(&q->replicas, item->group);
     struct queue_lane *lane = queue_lane_to(&q->lanes, item->session.node, queue_session_id_worker(item->session));
-    if (item->type == QUEUE_ITEM_INFO) {
+    if (item->type == QUEUE_ITEM_INFO || item->type == QUEUE_ITEM_FORECAST) {
         queue_question_serve(r, lane, item);
         return;
     }
@@ -570,7 +572,6 @@ static void effect_opened(struct queue_replica *r, const struct queue_effect *e)
         opening_remove(v);
         v->fsm = e->session;
         v->fsm->user = v;
-        memcpy(v->accepted, v->fsm->seq, sizeof(v->accepted));
         answer_attached(v);
     }
 }
@@ -614,7 +615,7 @@ static void effect_unknown(struct queue_replica *r, struct queue_session_id id)
     // Its attachment, if any, went with the session; the node is told anyway, in case that was lost.
     if (id.node == r->service->config.node_id && queue_session_id_worker(id) == r->service->config.worker) {
         struct queue_session *s = map_get(&r->service->sessions, id.counter);
-        if (s && queue_session_id_equal(s->id, id) && s->link->group == r->group) {
+        if (s && s->was_open && queue_session_id_equal(s->id, id) && s->link->group == r->group) {
             queue_client_ended(s, false);
         }
         return;

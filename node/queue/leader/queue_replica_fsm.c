@@ -228,10 +228,6 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
             if (f->settings.deduplication_window_ms > 0 && n - i > PREFETCH_AHEAD && e[PREFETCH_AHEAD].kind == RECORD_ENTRY) {
                 queue_fsm_prefetch(f, e[PREFETCH_AHEAD].payload);
             }
-            if (r->leading && r->leading->unapplied_enqueues > 0 && e->payload.len >= sizeof(struct queue_command_wire) &&
-                e->payload.ptr[offsetof(struct queue_command_wire, kind)] == QUEUE_COMMAND_ENQUEUE) {
-                r->leading->unapplied_enqueues--;
-            }
             uint32_t ignored = f->ignored;
             const bool has_cuts = !list_is_empty(&r->service->cuts);
             if (has_cuts) {

@@ -57,8 +57,6 @@ struct queue_link {
     uint32_t seekers;           // How many of them are in SESSION_SEEKING.
     uint32_t users;             // Sessions and questions.
     uint32_t leaders_found;     // How often the replica on this worker has announced a leader.
-    uint32_t forecasts;         // Sessions whose pending publishes a declaration must count (queue_forecast.c).
-    bool can_forecast;          // The leader's last answer has said that it can count them.
     uint32_t leader_node;       // Believed; 0 unknown.
     uint32_t next_member;       // Round robin when nothing is known.
     struct timer retry;         // In service->retries while it waits for its next try.
@@ -142,7 +140,8 @@ struct queue_session {
     bool is_held_for_deletion;    // By QUEUE_ITEM_HELD or queue_sessions_hold_for_deletion.
     bool is_patient;              // See queue_session_set_patient.
     bool has_given_up;            // `ended` was called because the queue's only node is down (queue_home.c).
-    bool has_consumed;            // It has had a consumer or a get, so it may hold messages.
+    bool needs_end;               // It has done more than publish and settle one get, so its end may change the queue.
+    bool has_sent_get;            // For its present owner.
     bool is_traced;               // A log may hold its open, for all we shall ever hear.
     bool is_full;                 // From a publish that fills its window until `writable` is called.
     bool is_paused;
@@ -181,9 +180,6 @@ struct queue_session {
     struct list waits;            // struct queue_wait, in the order in which they end.
     uint64_t probes;              // How many it has sent.
     bool has_got_message;         // Its last get has found one.
-    // queue_forecast.c
-    uint64_t forecast_seq;        // A declaration must count the publishes up to this one. 0 once they are applied.
-    uint64_t unforeseeable_seq;   // The last publish that cannot be counted before it is applied.
     // queue_spare.c
     uint64_t publish_base;        // The last seq of earlier owners. The present one counts its publishes from there.
     struct list spare_of_link, spare_of_service;
@@ -223,9 +219,10 @@ void queue_questions_abort(struct queue_service *q);
 // What a question asks of the leader beside the counts.
 struct queue_asked {
     bool is_renewal;     // queue_info_renew.
-    bool is_forecast;    // It was last asked with the publishes that are not applied yet.
+    bool is_forecast;    // It counts the commands of `session` up to `seq`, although they are not applied.
+    uint64_t seq[QUEUE_STREAMS];
     uint8_t conditions;  // Of queue_info_forwarded.
-    struct queue_session_id session;  // Of queue_session_ask_under_way, as are the next two.
+    struct queue_session_id session;  // Also of queue_session_ask_under_way, as are the next two.
     uint32_t consumer;                // 0: none.
     uint64_t last;                    // The last delivery that the session has received.
 };
@@ -240,7 +237,8 @@ struct queue_question {  // queue_info_get.
     uint32_t asked_node;
     uint32_t attempt;        // With conditions: how often it was sent.
     uint32_t leaders_found;  // The count of its target when it was last asked.
-    bool awaits_commit;  // Of the publishes that it must count.
+    bool awaits_commit;      // The leader cannot forecast, so `commit` waits at the session.
+    struct queue_wait commit;
     struct queue_asked asked;
     struct {          // queue_info_forwarded.
         bool is_awaited;
@@ -292,6 +290,7 @@ void queue_client_tell_ended(struct queue_session *s, bool is_deleted);  // Call
 uint16_t queue_client_control_flags(const struct queue_session *s);  // Those of all its control commands.
 uint64_t queue_client_push(struct queue_session *s, enum queue_command_kind kind, uint16_t flags, uint32_t aux, struct span body);
 
+void queue_client_push_query(struct queue_session *s, struct queue_query *y);  // Hands in its get or purge.
 void queue_client_consumer_free(struct queue_client_consumer *c);
 
 // queue_settles.c. The first takes the consumer's delivery numbers, and the second takes the log's.
@@ -299,9 +298,11 @@ void queue_settles_add(struct queue_session *s, uint32_t consumer, uint64_t firs
 void queue_settles_add_logged(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
                               enum queue_settle how);
 void queue_settles_push(struct queue_session *s);  // Encodes them at the end of the control sequence.
+void queue_settles_hurry(struct queue_session *s);  // The same, and the leader is to commit them at once.
 
-// queue_end.c: hands in the next command that a closing session needs in order to end, if it is due.
-void queue_end_push(struct queue_session *s);
+// queue_end.c
+void queue_end_push(struct queue_session *s);  // Hands in the next command that a closing session needs, if it is due.
+bool queue_end_matters(const struct queue_session *s);  // False: no client could tell whether the session has ended.
 
 // queue_spare.c
 bool queue_spare_keep(struct queue_session *s);  // True if the session is a spare now, and is not to end yet.
@@ -310,12 +311,8 @@ void queue_spare_forget(struct queue_session *s);
 void queue_spares_turn(struct queue_service *q, uint64_t now);
 uint64_t queue_spares_next(const struct queue_service *q);
 
-// queue_forecast.c
-void queue_forecast_published(struct queue_session *s, const struct queue_publish *p, uint64_t seq);
-void queue_forecast_end(struct queue_session *s);    // Its publishes are applied, or never will be.
-void queue_forecast_spoil(struct queue_session *s);  // Some may not have reached the leader.
-bool queue_forecast_is_possible(struct queue_replica *r);
-uint64_t queue_forecast_ready(const struct queue_replica *r);  // How many the proposed publishes will add.
+// queue_counts.c: whether the session's leader is known to take what FEATURE_REQUESTS_AHEAD adds.
+bool queue_session_may_ask_ahead(const struct queue_session *s);
 
 // queue_probe.c
 bool queue_probe_ask(struct queue_session *s, struct queue_query *y);  // False: the query is to go through the log.
@@ -467,8 +464,8 @@ struct queue_leading {
     struct timer timer;             // In service->timers, while it waits for something.
     uint64_t disk_reads;            // Messages that it has read from disk for consumers,
     uint64_t disk_writes;           // and messages that it has had written at once.
-    uint32_t unapplied_enqueues;    // Those that it has proposed.
     bool awaits_sync;               // The last command was not proposed lazily.
+    bool has_moved_nothing;         // All commands that are not applied yet are QUEUE_MOVES_NOTHING.
     bool awaits_barrier;            // It gets a turn when the next read barrier has passed (queue_barrier.c).
 };
 

@@ -46,10 +46,15 @@ static bool stub_wait(struct queue_wait *w)
     }
     return stub.service.is_slow;
 }
-bool queue_session_forecast(struct queue_session *s)
+bool queue_session_changes_counts(struct queue_session *s)
 {
     assert(!s->is_closed);
-    return false;
+    return true;
+}
+uint64_t queue_session_forecast(struct queue_session *s)
+{
+    assert(!s->is_closed);
+    return 0;
 }
 bool queue_session_sync(struct queue_session *s, struct queue_wait *w)
 {

@@ -8,6 +8,7 @@
 #include "consensus/host/host_pace.h"
 #include "consensus/host/host_slow.h"
 #include "metastore/visible.h"
+#include "node/queue/queue_forecast.h"
 #include "node/queue/queue_pair.h"
 #include "node/queue/queue_recovery.h"
 #include "proto/broker.pb-c.h"
@@ -152,6 +153,12 @@ void queue_info_forwarded(struct queue_service *q, const struct queue_target *t,
 }
 void queue_info_renew(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
 {
+    queue_info_get(q, t, timeout_ms, done, ctx);
+}
+void queue_info_forecast(struct queue_service *q, const struct queue_target *t, uint64_t session, uint32_t timeout_ms,
+                         queue_info_fn *done, void *ctx)
+{
+    (void)session;
     queue_info_get(q, t, timeout_ms, done, ctx);
 }
 uint32_t metastore_level(struct metastore *m, uint32_t worker)

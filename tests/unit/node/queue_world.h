@@ -418,13 +418,18 @@ static void world_reset_wire(struct world *w, uint32_t from, uint32_t to)
 
 // ---- the log -------------------------------------------------------------------------------------------------------
 
+// A leader gets no entry of a later term before it has learned that it was deposed.
+static bool world_may_apply(const struct group *g, uint64_t index)
+{
+    return index <= g->w->commit && !(g->is_leader && g->w->log[index - 1].term > g->term);
+}
 static void world_apply(struct world *w, uint32_t node)
 {
     struct group *g = &w->hosts[node].group;
-    while (g->exists && !w->is_down[node] && g->applied < w->commit) {
+    while (g->exists && !w->is_down[node] && world_may_apply(g, g->applied + 1)) {
         struct entry e[8];
         uint32_t n = 0;
-        for (; n < 8 && g->applied + n < w->commit; n++) {
+        for (; n < 8 && world_may_apply(g, g->applied + n + 1); n++) {
             const struct world_entry *from = &w->log[g->applied + n];
             e[n] = (struct entry){.group = GROUP,
                                   .index = from->index,

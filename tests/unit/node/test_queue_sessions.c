@@ -232,6 +232,7 @@ static void work_finish(struct work *k)
     for (uint32_t node = 1; node <= NODES; node++) {
         ck_assert_uint_eq(map_count(&k->w->hosts[node].q->sessions), 0);
     }
+    world_old_leaders_learn(k->w);
     uint64_t digest = queue_fsm_digest(queue_replica_machine(r));
     for (uint32_t node = 1; node <= MEMBERS; node++) {
         world_apply(k->w, node);
