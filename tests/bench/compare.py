@@ -9,9 +9,10 @@ import statistics
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
-from loads import ENGINE_ENV, LOADS, STREAM, Broker, Limit, Load, Meter, RunFailed
+from loads import ENGINE_ENV, LOADS, OTHER_NODE, STREAM, Broker, Limit, Load, Meter, RunFailed
 from scratch import BUILD, TOP, compiled, scratch
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
@@ -53,7 +54,8 @@ def local_warren(is_distant: bool = False, build: Path = BUILD) -> Iterator[Brok
             stack.callback(relay.terminate)
         stack.enter_context(cluster)
         kinds = {"amqp": "amqp", STREAM: "stream", "mqtt": "mqtt", "stomp": "stomp"}
-        yield Broker(*(f"{scheme}://127.0.0.1:{cluster.port('n1', kind)}" for scheme, kind in kinds.items()))
+        yield Broker(*(f"{scheme}://127.0.0.1:{cluster.port('n1', kind)}" for scheme, kind in kinds.items()),
+                     f"amqp://127.0.0.1:{cluster.port('n2', 'amqp')}")
 
 
 @contextlib.contextmanager
@@ -163,6 +165,20 @@ def times_as_fast(load: Load, ours: float, theirs: float) -> float:
     return ours / theirs if load.is_rate else theirs / ours
 
 
+def worst_variant(load: Load, meters: list[Meter]) -> Load:
+    """Tries each variant for a second. The worst has the lowest ratio, or with one broker the lowest rate."""
+    brief = [Meter(meter.broker, 1) for meter in meters]
+    has_other_nodes = all(meter.broker.other_node for meter in meters)
+    scores = {}
+    for variant in load.variants:
+        if variant != OTHER_NODE or has_other_nodes:
+            ours, *theirs = medians(replace(load, variant=variant), brief, 1)
+            scores[variant] = ours / theirs[0] if theirs else ours
+            print(f"{load.key}, {variant}:", *(cell(load, rate) for rate in (ours, *theirs)), file=sys.stderr)
+    worst = min(scores, key=scores.__getitem__, default=load.variant)
+    return replace(load, variant=worst, limit=load.limit if worst == load.variant else None)
+
+
 def print_comparison(loads: list[Load], meters: list[Meter], other_build: Meter | None, rounds: int,
                      is_slow: bool) -> dict[str, float]:
     """Returns the ratios to RabbitMQ by the loads' names."""
@@ -172,10 +188,10 @@ def print_comparison(loads: list[Load], meters: list[Meter], other_build: Meter 
         figures += ["The other build", "Ratio"]
     print(f"\n{'Slow' if is_slow else 'Fast'} disk\n")
     print(f"| Load | Flags | {' | '.join(figures)} |\n|---|---|{'--:|' * len(figures)}")
-    for load in loads:
+    for load in (worst_variant(load, meters) for load in loads):
         ours, *theirs = medians(load, [*meters, other_build] if other_build else meters, rounds)
         other = theirs.pop() if other_build else None
-        flags = load.flags or load.pattern
+        flags = f"{load.pattern} {load.variant}" if load.pattern else load.flags
         cells = [load.name, f"`{flags}`" if flags else "", cell(load, ours), "", ""]
         if theirs:
             cells[3] = cell(load, theirs[0])
@@ -280,7 +296,8 @@ def parse_arguments() -> argparse.Namespace:
     keys = ", ".join(load.key for load in LOADS)
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"Loads: {keys}")
     parser.add_argument("--rabbitmq", nargs="+", metavar="URI",
-                        help="one for each protocol; without it, Warren is measured alone")
+                        help="one for each protocol, and optionally a second amqp:// for another node; "
+                             "without it, Warren is measured alone")
     parser.add_argument("--mosquitto", action="store_true",
                         help="also start Mosquitto, which must be installed, for two MQTT loads")
     parser.add_argument("--rabbitmq-slow-file", type=Path, metavar="FILE",

@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Measures Warren beside RabbitMQ, and writes the README's figures and the main tables of performance.md.
 
-It starts three nodes of each broker, which needs root, and takes about 30 minutes on a quiet machine.
+It starts three nodes of each broker, which needs root, and takes about 40 minutes on a quiet machine.
 """
 import argparse
 import contextlib
@@ -18,7 +18,7 @@ import compare
 import interfaces
 from clusters import RabbitNodes
 from compare import cell, times_as_fast, two_digits
-from loads import LOADS, STREAM, Broker, Load, Meter
+from loads import LOADS, STREAM, VARIANTS, Broker, Load, Meter
 from scratch import BUILD, TOP, scratch
 
 RABBITMQ = "4.3"
@@ -89,7 +89,7 @@ def local_rabbitmq() -> Iterator[tuple[RabbitNodes, list[Path]]]:
 
 def measure_rows(loads: list[Load], meters: list[Meter], is_slow: bool) -> dict[str, Row]:
     rows = {}
-    for load in loads:
+    for load in (compare.worst_variant(load, meters) for load in loads):
         ours, theirs = compare.medians(load, meters, RUNS)
         if math.isnan(ours) or (math.isnan(theirs) and load.is_rate):
             raise SystemExit(f"nothing was written, because a run failed: {compare.failures[-1]}")
@@ -109,9 +109,11 @@ def measure(loads: list[Load], seconds: int) -> Figures:
                           [subprocess.check_output([BUILD / "warren", "--version"], text=True).split()[1],
                            first.rabbitmqctl("version").strip()],
                           [memory_mib(warren.pid("n1")), memory_mib(rabbitmq.pid(0))])
+        other_ports = warren.port("n2", "amqp"), rabbitmq.nodes[1].port("n1", "amqp")
         brokers = [Broker(*(f"{scheme}://127.0.0.1:{nodes.port('n1', kind)}"
-                            for scheme, kind in SCHEMES.items()), is_rabbitmq=nodes is first)
-                   for nodes in (warren, first)]
+                            for scheme, kind in SCHEMES.items()),
+                          f"amqp://127.0.0.1:{other}", is_rabbitmq=nodes is first)
+                   for nodes, other in zip((warren, first), other_ports, strict=True)]
         meters = [stack.enter_context(contextlib.closing(Meter(broker, seconds))) for broker in brokers]
         for meter in meters:
             meter.measure(LOADS[0])  # A broker's first run pays for new files.
@@ -165,13 +167,15 @@ def sections(f: Figures) -> dict[str, str]:
     fast = [[row.load.name, f"`{row.load.flags}`" if row.load.flags else "", *cells(row)]
             for row in f.fast.values() if not row.load.pattern]
     slow = [[row.load.name, *cells(row)] for row in f.slow.values() if not row.load.pattern]
-    patterns = [[row.load.name, *cells(row), *f.slow[key].cells()]
+    patterns = [[row.load.name, VARIANTS[row.load.variant], *cells(row),
+                 VARIANTS[f.slow[key].load.variant], *f.slow[key].cells()]
                 for key, row in f.fast.items() if row.load.pattern]
     idle = "An idle and empty node has {:.0f} MiB resident, and one of RabbitMQ {:.0f} MiB."
     return {"headlines": headlines(f), "machine": machine(f), "idle": idle.format(*f.idle_mib),
             "interfaces": interfaces.table(f.timings),
             "fast": table(["Load", "Flags"], columns, fast), "slow": table(["Load"], columns, slow),
-            "patterns": table(["Pattern"], [*columns, "Warren, slow disk", "RabbitMQ", "Ratio"], patterns)}
+            "patterns": table(["Pattern", "Worst variant"],
+                              [*columns, "Worst on the slow disk", "Warren", "RabbitMQ", "Ratio"], patterns)}
 
 
 def rewrite(page: str, parts: dict[str, str]) -> str:

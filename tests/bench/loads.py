@@ -45,6 +45,8 @@ class Load:
     is_first_replay: bool = False  # Each run reads a new stream.
     scheme: str = "amqp"
     pattern: str = ""  # The pattern and the queue type, as patterns.c takes them.
+    variants: tuple[str, ...] = ()  # Of the pattern, from VARIANTS. The tables show the worst of them.
+    variant: str = "plain"
     stored_copies: int = 0  # If it is not 0, the bytes written are counted and divided by it.
     on_slow_disk: bool = False
     with_tls: bool = False
@@ -58,12 +60,17 @@ class Load:
 
 
 class Broker:
-    """A broker's URIs, one for each protocol. AMQP 1.0 uses the address of AMQP 0-9-1."""
+    """A broker's URIs, one for each protocol. AMQP 1.0 uses the address of AMQP 0-9-1.
+
+    A second URI for AMQP 0-9-1 is that of another node.
+    """
 
     def __init__(self, *uris: str, flags: str = "", is_rabbitmq: bool = False) -> None:
         self.is_rabbitmq = is_rabbitmq
         self.flags = flags  # For every run of warren-perf with a time limit.
-        self.uris = {re.sub(r"(s|\+tls)?://.*", "", uri): uri for uri in uris}
+        self.uris = {re.sub(r"(s|\+tls)?://.*", "", uri): uri for uri in reversed(uris)}
+        self.other_node = next((uri for uri in uris[1:] if uri.startswith("amqp://")
+                                and uri != self.uris["amqp"]), "")
         self.amqp, self.stream = self.uris.get("amqp", ""), self.uris.get(STREAM, "")
         if self.amqp:
             self.uris["amqp10"] = self.amqp.replace("amqp", "amqp10", 1)
@@ -79,16 +86,30 @@ ENGINE_ENV = {"WARREN_QUEUE_DEFAULT": "warren.default_engine = raft\nmqtt.durabl
 CONFIRMS = "confirmed_per_s"
 MEGABYTE = 1 << 20
 ONLY_WARREN = "(only Warren syncs)"
-# The description of each pattern, and what the bare broker does for a classic and for a quorum queue.
+OTHER_NODE = "other-node"
+VARIANTS = {"plain": "Plain", "ttl": "A TTL", "limit": "A length limit", "expiration": "An expiration",
+            "20kB": "20 kB", OTHER_NODE: "Through another node"}
+NODES_ONLY = ("plain", OTHER_NODE)
+USUAL = ("plain", "ttl", "20kB", OTHER_NODE)
+# For each pattern: its description, its variants, and what the bare broker does for the plain one on a classic
+# and on a quorum queue.
 PATTERNS = {
-    "declare-publish": ("a declare before each publish", Limit(0, 1), Limit(0, 1)),
+    "declare-publish": ("a declare before each publish", tuple(VARIANTS), Limit(0, 1), Limit(0, 1)),
     # The answer to channel.close waits until the channel's persistent message is stored.
-    "channel-publish": ("a channel for each publish", Limit(1, 1, round_trips=2), Limit(3, 1, round_trips=2)),
-    "megabyte": ("1 MiB published and received in turn", Limit(1, 16, MEGABYTE), Limit(3, 1, MEGABYTE)),
-    "get-empty": ("polled while it is empty", Limit(0, 1), Limit(0, 1)),
-    "consume-cancel": ("a consumer started and cancelled", Limit(0, 1, round_trips=2),
+    "channel-publish": ("a channel for each publish", USUAL, Limit(1, 1, round_trips=2),
+                        Limit(3, 1, round_trips=2)),
+    "megabyte": ("1 MiB published and received in turn", NODES_ONLY, Limit(1, 16, MEGABYTE),
+                 Limit(3, 1, MEGABYTE)),
+    "get-empty": ("polled while it is empty", NODES_ONLY, Limit(0, 1), Limit(0, 1)),
+    "get-ack-count": ("a get, its acknowledgement and a count", USUAL, Limit(0, 1, round_trips=2),
+                      Limit(0, 1, round_trips=2)),
+    "channel-get": ("a channel for each get", NODES_ONLY, Limit(1, 1, round_trips=3, commits=2),
+                    Limit(3, 1, round_trips=3, commits=2)),
+    "consume-cancel": ("a consumer started and cancelled", NODES_ONLY, Limit(0, 1, round_trips=2),
                        Limit(3, 1, round_trips=2, commits=2)),
-    "requeue": ("100 messages requeued over and over", None, None),
+    "consume-one": ("a consumer for each message", NODES_ONLY, Limit(1, 1, round_trips=2),
+                    Limit(3, 1, round_trips=2, commits=2)),
+    "requeue": ("100 messages requeued over and over", NODES_ONLY, None, None),
 }
 LOADS = [
     Load("quorum", "Quorum", f"-qq {BUSY}", limit=Limit(3, 1000), on_slow_disk=True, at_a_distance=True,
@@ -161,8 +182,8 @@ LOADS = [
     Load("stream-10k-p99", f"Stream at 10,000/s, p99 latency {ONLY_WARREN}", "-r 10000", "p99",
          scheme=STREAM),
     *(Load(f"{kind}/{pattern}", f"{kind.title()}, {description}", "", limit=limit,
-           pattern=f"{pattern} {kind}", on_slow_disk=True)
-      for pattern, (description, *limits) in PATTERNS.items()
+           pattern=f"{pattern} {kind}", variants=variants, on_slow_disk=True)
+      for pattern, (description, variants, *limits) in PATTERNS.items()
       for kind, limit in zip(("classic", "quorum"), limits, strict=True)),
     Load("classic/channel-publish-interval", "Classic, a channel for each publish, with `interval`", "",
          limit=Limit(0, 1, round_trips=2), pattern="channel-publish classic-interval", on_slow_disk=True),
@@ -236,7 +257,8 @@ class Meter:
         settle()
         if load.pattern:
             program = compiled("patterns", "-lrabbitmq")
-            return float(output_of([program, uri, *load.pattern.split(), str(self.seconds)]))
+            variant = self.broker.other_node if load.variant == OTHER_NODE else load.variant
+            return float(output_of([program, uri, *load.pattern.split(), variant, str(self.seconds)]))
         result = perf(uri, f"{load.flags} {self.broker.flags} -z {self.seconds}")
         if load.is_rate:
             return result[load.figure]
