@@ -8,7 +8,7 @@ enum { KEY_BYTES_MAX = 200 };  // No suggestion is made for a longer key.
 #define AT(field) offsetof(struct node_config, field)
 
 static const struct config_section before_protocols[] = {
-    {"Node", "", 0, .keys = config_node_keys},
+    {"Node", "", 0, .keys = config_node_keys, .scope = CONFIG_PER_NODE},
     {"Cluster", "", 0, .keys = config_cluster_keys},
     {NULL, "warren.cluster.tls.", 0, .keys = config_cluster_tls_keys},
     {"Client connections", "", AT(amqp), .keys = config_listener_keys},
@@ -17,34 +17,35 @@ static const struct config_section before_protocols[] = {
 };
 static const struct config_section before_backends[] = {
     {"Users and access", "", 0, .keys = config_access_keys},
-    {"Authentication back ends", "auth_backends.", AT(auth.clients.entries), config_chain_keys,
+    {"Authentication back ends", "auth_backends.", AT(auth.clients.entries), .keys = config_chain_keys,
      sizeof(struct config_chain_entry)},
-    {NULL, "http_dispatch.auth_backends.", AT(auth.http.entries), config_chain_keys,
+    {NULL, "http_dispatch.auth_backends.", AT(auth.http.entries), .keys = config_chain_keys,
      sizeof(struct config_chain_entry)},
     {NULL, "auth_cache.", AT(auth), .keys = config_cached_backend_keys},
     {NULL, "", AT(auth), .keys = config_auth_keys},
 };
 static const struct config_section after_backends[] = {
     {"Cluster limits and password rules", "", AT(rules), .keys = config_rule_keys},
-    {"Defaults for new virtual hosts", "default_users.", AT(rules.users), config_default_user_keys,
+    {"Defaults for new virtual hosts", "default_users.", AT(rules.users), .keys = config_default_user_keys,
      sizeof(struct config_default_user)},
-    {NULL, "default_policies.operator.", AT(rules.policies), config_default_policy_keys,
+    {NULL, "default_policies.operator.", AT(rules.policies), .keys = config_default_policy_keys,
      sizeof(struct config_default_policy)},
-    {NULL, "default_limits.vhosts.", AT(rules.limits), config_default_limits_keys,
+    {NULL, "default_limits.vhosts.", AT(rules.limits), .keys = config_default_limits_keys,
      sizeof(struct config_default_limits)},
-    {NULL, "default_quotas.", AT(rules.quotas), config_default_quota_keys,
+    {NULL, "default_quotas.", AT(rules.quotas), .keys = config_default_quota_keys,
      sizeof(struct config_default_quota)},
     {"Queues", "", 0, .keys = config_queue_keys},
     {"RabbitMQ 3", "", 0, .keys = config_compatibility_keys},
     {"Shovels", "", AT(shovels), .keys = config_shovels_keys},
-    {NULL, "warren.shovels.", AT(shovels.statics), config_shovel_keys, sizeof(struct config_shovel)},
-    {"Memory and disk", "", 0, .keys = config_resource_keys},
-    {"Logging", "log.", 0, .keys = config_log_keys},
+    {NULL, "warren.shovels.", AT(shovels.statics), .keys = config_shovel_keys, sizeof(struct config_shovel),
+     .scope = CONFIG_ALIKE_WHERE_SET},
+    {"Memory and disk", "", 0, .keys = config_resource_keys, .scope = CONFIG_PER_NODE},
+    {"Logging", "log.", 0, .keys = config_log_keys, .scope = CONFIG_PER_NODE},
     {"Events and tracing", "", AT(events), .keys = config_event_keys},
     {"HTTP API and Prometheus", "", 0, .keys = config_operator_keys},
-    {NULL, "management.", AT(management), .keys = config_http_keys},
+    {NULL, "management.", AT(management), .keys = config_http_keys, .scope = CONFIG_PER_NODE},
     {NULL, "management.ssl.", AT(management.tls), .keys = config_tls_keys},
-    {NULL, "prometheus.", AT(prometheus), .keys = config_http_keys},
+    {NULL, "prometheus.", AT(prometheus), .keys = config_http_keys, .scope = CONFIG_PER_NODE},
     {NULL, "prometheus.ssl.", AT(prometheus.tls), .keys = config_tls_keys},
     {.keys = NULL},
 };
@@ -198,6 +199,11 @@ static const char *match(const char *pattern_text, const char *name)
         return NULL;
     }
     return wild ? wild : "";
+}
+
+enum config_scope key_scope(const struct config_section *section, const struct config_key *key)
+{
+    return key->type.scope != CONFIG_ALIKE ? key->type.scope : section->scope;
 }
 
 bool key_matches(const char *pattern, const char *name)

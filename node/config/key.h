@@ -38,6 +38,13 @@ struct config_entry {
 // `rest` is the part of the key that the wildcard matched, or "". Returns false if the value is not valid.
 typedef bool config_call_fn(struct node_config *c, const char *rest, const char *value);
 
+// Whether the nodes of a cluster should agree on a key. doctor reports those that do not.
+enum config_scope {
+    CONFIG_ALIKE,
+    CONFIG_PER_NODE,         // It describes the host: a name, an address, a path or a size.
+    CONFIG_ALIKE_WHERE_SET,  // A node may lack it.
+};
+
 struct config_type {
     enum config_kind kind;
     size_t offset;
@@ -46,6 +53,7 @@ struct config_type {
     const char *choices;  // Separated by '|'.
     config_call_fn *call;
     bool is_capped;  // RabbitMQ allows more, so a number above `max` counts as `max`, with a warning.
+    enum config_scope scope;
 };
 
 struct config_key {
@@ -63,7 +71,7 @@ struct config_key {
 #define KEY_ANY_TEXT(f) {CONFIG_ANY_TEXT, KEY_AT(char *, f)}
 #define KEY_PATTERN(f) {CONFIG_PATTERN, KEY_AT(char *, f)}
 #define KEY_SECRET(f) {CONFIG_SECRET, KEY_AT(char *, f)}
-#define KEY_FILE(f) {CONFIG_FILE, KEY_AT(char *, f)}
+#define KEY_FILE(f) {CONFIG_FILE, KEY_AT(char *, f), .scope = CONFIG_PER_NODE}
 #define KEY_CHOICE(f, words) {CONFIG_CHOICE, KEY_AT(char *, f), .choices = (words)}
 #define KEY_INDEX(f, words) {CONFIG_INDEX, KEY_AT(int, f), .choices = (words)}
 #define KEY_SWITCH(f, words) {CONFIG_SWITCH, KEY_AT(bool, f), .choices = (words)}
@@ -80,9 +88,10 @@ struct config_key {
 #define KEY_LIST(f, words) {CONFIG_LIST, KEY_AT(struct config_list, f), .choices = (words)}
 #define KEY_NAMES(f) {CONFIG_NAMES, KEY_AT(struct config_list, f), .choices = "false|true"}
 #define KEY_MAP(f) {CONFIG_MAP, KEY_AT(struct config_groups, f)}
-#define KEY_FILE_MAP(f) {CONFIG_FILE_MAP, KEY_AT(struct config_groups, f)}
-#define KEY_LISTENER(f) {CONFIG_LISTENER, KEY_AT(struct config_list, f)}
+#define KEY_FILE_MAP(f) {CONFIG_FILE_MAP, KEY_AT(struct config_groups, f), .scope = CONFIG_PER_NODE}
+#define KEY_LISTENER(f) {CONFIG_LISTENER, KEY_AT(struct config_list, f), .scope = CONFIG_PER_NODE}
 #define KEY_CALL(fn, expected) {CONFIG_CALL, .choices = (expected), .call = (fn)}
+#define KEY_PER_NODE .type.scope = CONFIG_PER_NODE  // It ends a row.
 #define KEY_END {.name = NULL}
 // clang-format on
 
@@ -95,6 +104,7 @@ struct config_section {
     // Unless 0, `offset` is that of a struct config_groups. The keys then start with a wildcard, and each
     // name that it matches gets a CONFIG_OWNER of this size.
     size_t group_bytes;
+    enum config_scope scope;  // Of the rows that have none of their own.
 };
 
 // All tables in the order of the reference. The rows end with one whose `keys` is NULL.
@@ -159,9 +169,12 @@ struct key_match {
 
 // The segment that the key's first or last `*` matched, with its backslashes.
 struct span key_wildcard(const struct key_match *m, bool is_last);
+enum config_scope key_scope(const struct config_section *section, const struct config_key *key);
 bool key_matches(const char *pattern, const char *name);
 bool key_find(const struct config_sections *all, const char *name, struct key_match *out);
 const struct foreign_key *key_find_foreign(const struct config_sections *all, const char *name);
+// value.c: appends a valid value in one spelling, so that 16MiB equals 16777216.
+void value_normalise(const struct config_type *type, const char *value, struct buf *out);
 
 struct key_alias {
     const char *older;

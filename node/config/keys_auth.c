@@ -34,7 +34,7 @@ const struct config_key config_auth_keys[] = {
     {"auth_cache.cache_refusals", KEY_BOOL(caches_refusals), "false",
      "Keeps refusals as well. Errors are never kept."},
     {"warren.auth.cache_bytes", KEY_U64(cache_bytes_max, 4 << 10, 1 << 30), "16M",
-     "The most memory for the cache. Beyond it, the oldest answers go."},
+     "The most memory for the cache. Beyond it, the oldest answers go.", KEY_PER_NODE},
     {"warren.auth.permission_ttl", KEY_U32(permission_ttl_ms, 100, INT32_MAX), "60000",
      "How long a connection keeps a permission that the HTTP or LDAP back end has given, in ms."},
     KEY_END,

@@ -21,7 +21,7 @@ static bool set_frame_max(struct node_config *c, const char *rest, const char *v
 
 const struct config_key config_client_keys[] = {
     {"ranch_connection_max", KEY_LIMIT(sockets_max, 0), "infinity",
-     "The most client sockets of all protocols. Further ones are closed at once."},
+     "The most client sockets of all protocols. Further ones are closed at once.", KEY_PER_NODE},
     {"handshake_timeout", KEY_LIMIT(handshake_timeout_ms, 100), "10000",
      "The time in ms that a client has to log in."},
     {"ssl_handshake_timeout", KEY_CAPPED(tls_handshake_timeout_ms, 100, 3600000), "5000",
@@ -35,7 +35,7 @@ const struct config_key config_client_keys[] = {
      "The most channels on a connection. 0 means no limit. Also named `max_channels` and "
      "`max_channels_per_connection`."},
     {"channel_max_per_node", KEY_LIMIT(channels_per_node_max, 1), "infinity",
-     "The most channels on the node."},
+     "The most channels on the node.", KEY_PER_NODE},
     {"consumer_max_per_channel", KEY_LIMIT(consumers_per_channel_max, 1), "infinity",
      "The most consumers on a channel."},
     {"warren.default_prefetch.count", KEY_U32(default_prefetch, 0, UINT16_MAX), "0",
@@ -117,11 +117,12 @@ const struct config_key config_access_keys[] = {
     {"default_permissions.read", KEY_PATTERN(default_read), ".*", "What that user may read from."},
     {"warren.import_rabbitmq_data", KEY_BOOL(import.is_on), "false",
      "A single node without data imports that of RabbitMQ, if its volume has some. The drop-in image sets "
-     "it."},
+     "it.",
+     KEY_PER_NODE},
     {"warren.import_rabbitmq_from", KEY_TEXT(import.from), NULL,
-     "RabbitMQ's volume or its node's folder, if it is elsewhere or the volume has several."},
+     "RabbitMQ's volume or its node's folder, if it is elsewhere or the volume has several.", KEY_PER_NODE},
     {"warren.import_rabbitmq_accept", KEY_WORDS(import.accepted), NULL,
-     "What the import may go without, as for `warren-import --accept`."},
+     "What the import may go without, as for `warren-import --accept`.", KEY_PER_NODE},
     {"load_definitions", KEY_FILE(load_definitions), NULL,
      "A definitions file, or a directory of them, to import at start-up. Also named `definitions.local.path` "
      "and `management.load_definitions`."},

@@ -12,7 +12,7 @@ const struct config_key config_event_keys[] = {
     {"event_exchange.runtime_parameters.include_value", KEY_BOOL(has_parameter_values), "true",
      "Whether the event `parameter.set` has the value. Its secrets are always hidden."},
     {"tracing.dir", KEY_TEXT(trace_directory), NULL,
-     "The directory of trace files. The default is `traces` in the data directory."},
+     "The directory of trace files. The default is `traces` in the data directory.", KEY_PER_NODE},
     {"warren.tracing.max_file_bytes", KEY_U64(trace_file_bytes_max, 1024, 256 << 20), "33554432",
      "The size of a file at which its trace stops."},
     KEY_END,

@@ -23,7 +23,10 @@ static void put_row(struct buf *out, const struct config_section *section, const
     } else {
         buf_printf(out, " |");
     }
-    buf_printf(out, " | %s |\n", k->help);
+    static const char *const scopes[] = {[CONFIG_ALIKE] = "",
+                                         [CONFIG_PER_NODE] = " *Per node.*",
+                                         [CONFIG_ALIKE_WHERE_SET] = " *A node may lack it.*"};
+    buf_printf(out, " | %s%s |\n", k->help, scopes[key_scope(section, k)]);
 }
 
 static void put_section(struct buf *out, const struct config_section *section)

@@ -10,13 +10,30 @@
 #include <unistd.h>
 
 // In Warren's own numbers a unit of one letter is binary: 64M is 64 MiB.
-static bool parse_number(struct node_config *c, const struct config_type *type, const char *value,
-                         uint64_t *out)
+static bool parse_number(const struct config_type *type, const char *value, uint64_t *out)
 {
     const size_t digits = strspn(value, "0123456789");
     const bool has_short_unit = isalpha((unsigned char)value[digits]) && value[digits + 1] == '\0';
-    return size_parse(has_short_unit ? config_text(c, "%siB", value) : value, out) && *out >= type->min &&
-           *out <= type->max;
+    struct buf text = {0};
+    buf_printf(&text, "%s%s%c", value, has_short_unit ? "iB" : "", '\0');
+    const bool is_number = size_parse((const char *)text.ptr, out);
+    buf_deinit(&text);
+    return is_number && *out >= type->min && *out <= type->max;
+}
+
+void value_normalise(const struct config_type *type, const char *value, struct buf *out)
+{
+    const enum config_kind kind = type->kind;
+    uint64_t number;
+    int64_t quantity;
+    if ((kind == CONFIG_U32 || kind == CONFIG_U64 || kind == CONFIG_LIMIT) &&
+        parse_number(type, value, &number)) {
+        buf_printf(out, "%" PRIu64, number);
+    } else if ((kind == CONFIG_DURATION || kind == CONFIG_BYTES) && quantity_parse(kind, value, &quantity)) {
+        buf_printf(out, "%" PRId64, quantity);
+    } else {
+        buf_printf(out, "%s", value);
+    }
 }
 
 char *value_address(struct node_config *c, const char *value)
@@ -58,12 +75,11 @@ static bool takes_infinity(const struct config_type *type)
     return type->kind == CONFIG_LIMIT || (type->kind == CONFIG_U64 && type->max == UINT64_MAX);
 }
 
-static bool store_number(struct node_config *c, const struct config_type *type, const char *value,
-                         void *field)
+static bool store_number(const struct config_type *type, const char *value, void *field)
 {
     uint64_t n = UINT64_MAX;
     const bool is_infinite = takes_infinity(type) && strcmp(value, "infinity") == 0;
-    if (!is_infinite && !parse_number(c, type, value, &n)) {
+    if (!is_infinite && !parse_number(type, value, &n)) {
         return false;
     }
     if (type->kind == CONFIG_U64) {
@@ -133,7 +149,7 @@ static bool store(struct node_config *c, const struct key_match *m, char *value)
     case CONFIG_U32:
     case CONFIG_U64:
     case CONFIG_LIMIT:
-        return store_number(c, type, value, field);
+        return store_number(type, value, field);
     case CONFIG_INTEGER:
     case CONFIG_DURATION:
     case CONFIG_BYTES:
@@ -229,7 +245,7 @@ static void cap_number(struct loader *l, const struct config_type *type, struct 
 {
     const struct config_type above = {.min = type->max + 1, .max = UINT64_MAX};
     uint64_t n;
-    if (type->is_capped && parse_number(l->config, &above, s->value, &n)) {
+    if (type->is_capped && parse_number(&above, s->value, &n)) {
         loader_warn(l, s->origin,
                     "'%s' is lowered from %s to %" PRIu64 ", which is the most that Warren allows", s->key,
                     s->value, type->max);

@@ -53,7 +53,7 @@ static const struct config_key keys[] = {
     {"ssl_options.depth", KEY_U32(tls.depth, 0, 255), "10", "The most intermediate certificates."},
     {"ssl_options.certfile", KEY_FILE(tls.certfile), NULL, "A client certificate to present, in PEM."},
     {"ssl_options.keyfile", KEY_FILE(tls.keyfile), NULL, "Its private key."},
-    {"ssl_options.password", KEY_SECRET(tls.password), NULL, "The password of that key."},
+    {"ssl_options.password", KEY_SECRET(tls.password), NULL, "The password of that key.", KEY_PER_NODE},
     {"ssl_options.versions.*", KEY_LIST(tls.versions, "tlsv1.3|tlsv1.2|tlsv1.1|tlsv1"), "tlsv1.3 tlsv1.2",
      "A protocol version to offer. Versions before 1.2 may be listed but are never offered."},
     {"ssl_options.ciphers.*", KEY_LIST(tls.ciphers, NULL), NULL,

@@ -23,12 +23,13 @@ struct stream_settings {
 
 static const struct config_key keys[] = {
     {"advertised_host", KEY_TEXT(advertised_host), NULL,
-     "The host that clients are told to connect to. The default is the host of the node name."},
+     "The host that clients are told to connect to. The default is the host of the node name.", KEY_PER_NODE},
     {"advertised_port", KEY_U32(advertised_port, 1, UINT16_MAX), NULL,
-     "The port that clients are told to connect to. The default is the listener's."},
-    {"advertised_tls_host", KEY_TEXT(advertised_tls_host), NULL, "The advertised host for TLS clients."},
+     "The port that clients are told to connect to. The default is the listener's.", KEY_PER_NODE},
+    {"advertised_tls_host", KEY_TEXT(advertised_tls_host), NULL, "The advertised host for TLS clients.",
+     KEY_PER_NODE},
     {"advertised_tls_port", KEY_U32(advertised_tls_port, 1, UINT16_MAX), NULL,
-     "The advertised port for TLS clients."},
+     "The advertised port for TLS clients.", KEY_PER_NODE},
     {"initial_frame_max", KEY_CAPPED(initial_frame_max, 4096, 128 << 10), "8192",
      "The largest frame before the connection is open, which must hold the token."},
     {"frame_max", KEY_U32(frame_max, 0, INT32_MAX), "1048576",
