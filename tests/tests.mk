@@ -36,7 +36,8 @@ $(B)/lib/tests-sim-node-image.a: tests/sim/node/image/image.ld $(SIM_IMAGE_O) $(
 	@sed '$(if $(SAN),$(SHARE_SANITIZER_TABLES))' $< >$(@:.a=.ld)
 	$(LD) -r -T $(@:.a=.ld) --wrap=node_create --wrap=store_open --wrap=host_turn --wrap=host_wal_done \
 	  --wrap=host_wal_file_closed --wrap=meta_raise_level --wrap=queue_fsm_apply --wrap=carrier_flush_link \
-	  --wrap=rate_take --wrap=rate_refund --wrap=rate_forgive -o $(@:.a=.o) $(SIM_IMAGE_O) \
+	  --wrap=rate_take --wrap=rate_refund --wrap=rate_forgive --wrap=installed_program_check \
+	  -o $(@:.a=.o) $(SIM_IMAGE_O) \
 	  --start-group $(SIM_NODE_LIBS) --end-group
 	$(OBJCOPY) --wildcard --keep-global-symbol='image_*' $(@:.a=.o)
 	@rm -f $@; $(AR) rcs $@ $(@:.a=.o) && rm $(@:.a=.o)

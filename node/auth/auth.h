@@ -65,6 +65,7 @@ struct auth_node_config {
     const struct node_config *whole;
     const struct clock *clock;
     void (*random)(void *to, uint64_t bytes);
+    bool is_check;  // As in struct auth_setup.
 };
 // Opens the back ends that the chains use, once for all workers. Returns NULL, and appends the reason, if one
 // cannot start.

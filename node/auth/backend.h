@@ -71,6 +71,7 @@ struct auth_setup {
     const struct node_config *config;
     const struct clock *clock;
     struct auth_health *health;  // For auth_health_note. It lasts as long as the process.
+    bool is_check;               // The process only tries whether it could start, so no server is asked.
 };
 
 struct auth_backend {

@@ -37,7 +37,8 @@ struct auth_node *auth_node_create(const struct auth_node_config *config, struct
         const struct auth_setup setup = {.settings = config->auth->settings[i],
                                          .config = config->whole,
                                          .clock = config->clock,
-                                         .health = &node->health[i]};
+                                         .health = &node->health[i],
+                                         .is_check = config->is_check};
         if (is_used(node, i) && node->backends[i]->open) {
             node->shared[i] = node->backends[i]->open(&setup, error);
             if (!node->shared[i]) {

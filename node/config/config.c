@@ -208,16 +208,25 @@ static enum rc load(struct loader *l)
     return loader_finish(l);
 }
 
-enum rc node_config_load(struct node_config *c, const struct config_sources *sources, struct buf *warnings,
-                         struct buf *error)
+enum rc loader_load(struct node_config *c, const struct config_sources *sources,
+                    void (*after_service_file)(const struct loader *l), struct buf *warnings, struct buf *error)
 {
     *c = (struct node_config){0};
     struct loader l = {.config = c, .sources = sources, .warnings = warnings, .error = error};
     char **environment = service_file_read(&l);
+    if (after_service_file) {
+        after_service_file(&l);
+    }
     struct config_sources as_service = *sources;
     as_service.environment = environment;
     l.sources = &as_service;
     const enum rc rc = load(&l);
     free(environment);
     return rc;
+}
+
+enum rc node_config_load(struct node_config *c, const struct config_sources *sources, struct buf *warnings,
+                         struct buf *error)
+{
+    return loader_load(c, sources, NULL, warnings, error);
 }

@@ -18,7 +18,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static bool stat_nearest(const char *dir, struct stat *out)
+bool data_owner_stat_nearest(const char *dir, struct stat *out)
 {
     char copy[PATH_MAX];
     snprintf(copy, sizeof(copy), "%s", dir);
@@ -33,7 +33,7 @@ static bool stat_nearest(const char *dir, struct stat *out)
 int data_owner_adopt(const char *dir)
 {
     struct stat owner;
-    if (geteuid() != 0 || !stat_nearest(dir, &owner) || owner.st_uid == 0) {
+    if (geteuid() != 0 || !data_owner_stat_nearest(dir, &owner) || owner.st_uid == 0) {
         return 0;
     }
     struct __user_cap_header_struct header = {.version = _LINUX_CAPABILITY_VERSION_3};

@@ -185,3 +185,9 @@ enum rc dev_settings_load(struct node_config *c, const struct config_sources *so
     }
     return RC_OK;
 }
+
+bool dev_settings_are_in(const struct node_config *c)
+{
+    const char *of_name = node_config_origin(c, "nodename");
+    return of_name && strcmp(of_name, origin) == 0;
+}

@@ -29,6 +29,7 @@ struct dev_settings {
 };
 
 uint16_t dev_settings_usual_port(enum dev_port port);
+bool dev_settings_are_in(const struct node_config *c);
 
 // Like node_config_load, but it reads only the files that `sources` names, and takes no setting from the
 // environment. Whatever it leaves out gets a warning.

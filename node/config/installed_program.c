@@ -21,7 +21,7 @@
 #include <unistd.h>
 
 #define PATH_VARIABLE "WARREN_INSTALLED_PROGRAM"
-enum { OUTPUT_BYTES_MAX = 1 << 20, COMPLAINT_BYTES_MAX = 2000 };
+enum { OUTPUT_BYTES_MAX = 1 << 20, REPORT_BYTES_MAX = 16 << 20, COMPLAINT_BYTES_MAX = 2000 };
 
 static const char *path;
 static _Atomic bool shared_is_next;  // Sequentially consistent.
@@ -68,19 +68,20 @@ static size_t count_of(char *const *words)
 }
 
 // Returns 0 or an errno. A fork would copy the page tables of the whole node, and hold up its workers.
-static int spawn(char *const *argv, char *const *environment, int out, int err, pid_t *child)
+static int spawn(char *const *argv, char *const *environment, const int *outputs, pid_t *child)
 {
     signal(SIGCHLD, SIG_DFL);  // If it was inherited as ignored, the exit code would be lost.
     posix_spawn_file_actions_t actions;
     posix_spawn_file_actions_init(&actions);
-    posix_spawn_file_actions_adddup2(&actions, out, STDOUT_FILENO);
-    posix_spawn_file_actions_adddup2(&actions, err, STDERR_FILENO);
+    for (int fd = STDOUT_FILENO; fd <= RESTART_CHECK_REPORT_FD; fd++) {
+        posix_spawn_file_actions_adddup2(&actions, outputs[fd], fd);
+    }
     const int failure = posix_spawn(child, path, &actions, NULL, argv, environment);
     posix_spawn_file_actions_destroy(&actions);
     return failure;
 }
 
-static bool await_success(pid_t child, struct buf *why)
+static bool await_success(pid_t child, struct installed_program *out, struct buf *why)
 {
     struct retry retry = {0};
     int status = 0;
@@ -89,6 +90,7 @@ static bool await_success(pid_t child, struct buf *why)
         if (waited_ms >= INSTALLED_PROGRAM_RUN_MS) {
             kill(child, SIGKILL);
             waitpid(child, NULL, 0);
+            out->is_undecided = true;
             buf_printf(why, "%s did not end within %d s", path, INSTALLED_PROGRAM_RUN_MS / 1000);
             return false;
         }
@@ -121,28 +123,31 @@ static void append_end_of(int fd, size_t bytes_max, struct buf *to)
 }
 
 // `output` becomes a C string.
-static bool run(char *const *argv, char *const *environment, struct buf *output, struct buf *why)
+static bool run(char *const *argv, char *const *environment, struct buf *output,
+                struct installed_program *out, struct buf *why)
 {
-    const int out = memfd_create("output", MFD_CLOEXEC);
-    const int err = out >= 0 ? memfd_create("errors", MFD_CLOEXEC) : -1;
+    int outputs[RESTART_CHECK_REPORT_FD + 1], end = STDOUT_FILENO;  // By the child's descriptors.
+    while (end <= RESTART_CHECK_REPORT_FD && (outputs[end] = memfd_create("output", MFD_CLOEXEC)) >= 0) {
+        end++;
+    }
     pid_t child = 0;
-    const int failure = err >= 0 ? spawn(argv, environment, out, err, &child) : errno;
-    const bool is_ok = child > 0 && failure == 0 && await_success(child, why);
+    const int failure = end > RESTART_CHECK_REPORT_FD ? spawn(argv, environment, outputs, &child) : errno;
+    const bool is_ok = child > 0 && failure == 0 && await_success(child, out, why);
     output->len = 0;
     if (failure != 0) {
+        out->is_undecided = end <= RESTART_CHECK_REPORT_FD || failure == EAGAIN || failure == ENOMEM ||
+                            failure == EMFILE || failure == ENFILE;
         buf_printf(why, "cannot run %s: %s", path, strerror(failure));
     } else if (!is_ok) {
         buf_printf(why, " on %s\n", argv[count_of(argv) - 1]);
-        append_end_of(err, COMPLAINT_BYTES_MAX, why);
+        append_end_of(outputs[STDERR_FILENO], COMPLAINT_BYTES_MAX, why);
     } else {
-        append_end_of(out, OUTPUT_BYTES_MAX, output);
+        append_end_of(outputs[STDOUT_FILENO], OUTPUT_BYTES_MAX, output);
+        append_end_of(outputs[RESTART_CHECK_REPORT_FD], REPORT_BYTES_MAX, &out->report);
     }
     buf_u8(output, '\0');
-    if (err >= 0) {
-        close(err);
-    }
-    if (out >= 0) {
-        close(out);
+    while (--end >= STDOUT_FILENO) {
+        close(outputs[end]);
     }
     return is_ok;
 }
@@ -190,20 +195,23 @@ bool installed_program_check(char *const *argv, const struct node_config *runnin
         buf_printf(why, "the system does not tell from which file the node was started");
         return false;
     }
-    struct buf variable = {0}, output = {0};
-    restart_check_describe(running, &variable);
-    char **environment = extended(environ, count_of(environ), (const char *)variable.ptr);
+    struct buf variable = {0}, control = {0}, output = {0};
+    restart_check_describe(running, &variable, &control);
+    char **inherited = extended(environ, count_of(environ), (const char *)variable.ptr);
+    char **environment = extended(inherited, count_of(inherited), (const char *)control.ptr);
     char **version = extended(argv, 1, "--version");
     char **check = extended(argv, count_of(argv), "--check-config");
-    const bool is_ok = run(version, environment, &output, why) &&
+    const bool is_ok = run(version, environment, &output, out, why) &&
                        read_version((const char *)output.ptr, out, why) &&
-                       run(check, environment, &output, why);
+                       run(check, environment, &output, out, why);
     if (is_ok) {
         out->fingerprint = fingerprint_of(&output);
     }
     free(check);
     free(version);
     free(environment);
+    free(inherited);
+    buf_deinit(&control);
     buf_deinit(&output);
     buf_deinit(&variable);
     return is_ok;

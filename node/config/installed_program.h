@@ -19,6 +19,8 @@ bool installed_program_is_next(void);
 struct installed_program {
     char version[32];
     uint32_t fingerprint;  // It changes with the program's file, and with the configuration that it has read.
+    struct buf report;     // What the check has written to RESTART_CHECK_REPORT_FD. The caller frees it.
+    bool is_undecided;     // The check has failed only for lack of time or resources.
 };
 
 // Has the program check the configuration that the command line `argv` gives it. Returns false, after

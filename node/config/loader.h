@@ -100,6 +100,8 @@ MUST_USE enum rc other_sources_read_terms(struct loader *l);      // After it.
 // service_file.c
 // Gives the process's environment with the variables of warren.env. The caller frees only the array.
 char **service_file_read(struct loader *l);
+// Notes in the process's environment which of its variables the file has too. No other thread may run yet.
+void service_file_hand_on(const struct loader *l);
 
 // environment_file.c
 MUST_USE enum rc environment_file_read(struct loader *l, const char *path, const char *origin);
@@ -129,6 +131,10 @@ char *value_address(struct node_config *c, const char *value);
 MUST_USE bool quantity_parse(enum config_kind kind, const char *text, int64_t *out);
 
 // config.c
+// node_config_load, with a call after warren.env has been read and before any other file is. It may be NULL.
+MUST_USE enum rc loader_load(struct node_config *c, const struct config_sources *sources,
+                             void (*after_service_file)(const struct loader *l), struct buf *warnings,
+                             struct buf *error);
 // Applies the collected settings and the defaults, then derives the rest.
 MUST_USE enum rc loader_finish(struct loader *l);
 

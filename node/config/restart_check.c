@@ -10,6 +10,7 @@
 #include <sys/stat.h>
 
 #define VARIABLE "WARREN_RUNNING_NODE"
+#define SOCKET_VARIABLE "WARREN_RUNNING_SOCKET"
 
 // The numbers in the variable, in their order.
 enum fact { NAME, DEVICE, INODE, SECRET, SECOND_SECRET, TLS_MODE, TLS_USES_SECRET, FACTS_COUNT };
@@ -33,7 +34,7 @@ static void gather(const struct node_config *c, uint64_t facts[FACTS_COUNT])
     facts[TLS_USES_SECRET] = cluster_tls_uses_secret(c);
 }
 
-void restart_check_describe(const struct node_config *running, struct buf *variable)
+void restart_check_describe(const struct node_config *running, struct buf *variable, struct buf *control)
 {
     uint64_t facts[FACTS_COUNT];
     gather(running, facts);
@@ -42,6 +43,12 @@ void restart_check_describe(const struct node_config *running, struct buf *varia
         buf_printf(variable, "%s%" PRIu64, i > 0 ? " " : "", facts[i]);
     }
     buf_u8(variable, '\0');
+    buf_printf(control, SOCKET_VARIABLE "=%s%c", running->control_socket, '\0');
+}
+
+const char *restart_check_socket(void)
+{
+    return getenv(SOCKET_VARIABLE);
 }
 
 static bool knows_secret(const uint64_t *facts, uint64_t secret)

@@ -4,12 +4,18 @@
 //
 // The syntax is that of EnvironmentFile= in systemd.exec(5), and not the shell's: nothing is expanded, and a
 // # within a line is text. What systemd would skip is skipped here too, with a warning.
+//
+// A node hands its environment on to its checks and to its own next start. SERVICE_VARIABLES then names the
+// variables that came from the file, and for those the file counts, as it would after a reboot.
 #include "node/base/utf8.h"
 #include "node/config/loader.h"
 #include <ctype.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 static const char blanks[] = " \t", line_ends[] = "\r\n";
+
+#define SERVICE_VARIABLES "WARREN_SERVICE_VARIABLES"  // Names, each followed by '|'.
 
 struct cursor {
     const char *at;  // In a string.
@@ -74,6 +80,12 @@ static bool read_value(struct cursor *c, struct buf *value)
     return has_comment;
 }
 
+static bool is_from_file(const struct loader *l, struct span name)
+{
+    const char *names = environment_of_process(l, SERVICE_VARIABLES);
+    return names && choice_index(span_str(names), name) >= 0;
+}
+
 static void read_assignment(struct loader *l, const char *path, struct cursor *c)
 {
     const char *origin = config_text(l->config, "%s, line %u", path, c->line), *start = c->at;
@@ -91,11 +103,12 @@ static void read_assignment(struct loader *l, const char *path, struct cursor *c
             loader_warn(l, origin, "the '#' is part of the value; put a comment on a line of its own");
         }
     }
+    const char *given = environment_of_process(l, name);
     if (!is_valid) {
         loader_warn(l, origin,
                     "the line has no effect, because systemd takes only NAME=value, without `export` or a "
                     "byte order mark");
-    } else if (!environment_of_process(l, name)) {
+    } else if (!given || is_from_file(l, span_str(name)) || strcmp(given, (const char *)value.ptr) == 0) {
         struct file_variable *v = config_group_named(l->config, &l->service_variables, name, sizeof(*v));
         v->value = config_text(l->config, "%s", (const char *)value.ptr);
         v->origin = origin;
@@ -125,7 +138,8 @@ static bool has_only_utf8(const struct config_groups *variables)
     return true;
 }
 
-static void read_file(struct loader *l, const char *path)
+// Returns whether it could be read.
+static bool read_file(struct loader *l, const char *path)
 {
     struct buf text = {0};
     const int failure = files_read_whole(path, &text);
@@ -143,21 +157,25 @@ static void read_file(struct loader *l, const char *path)
             strerror(failure), (unsigned)geteuid());
     }
     buf_deinit(&text);
+    return failure == 0;
 }
 
 char **service_file_read(struct loader *l)
 {
     struct node_config *c = l->config;
     files_locate(l);
+    bool are_all_read = true;
     for (uint32_t i = 0; i < l->directories.count; i++) {
         const char *path = config_text(c, "%s/warren.env", l->directories.items[i]);
         if (!files_is_absent(path)) {
-            read_file(l, path);
+            are_all_read &= read_file(l, path);
         }
     }
     struct buf all = {0};
     for (char *const *entry = l->sources->environment; entry && *entry; entry++) {
-        buf_bytes(&all, entry, sizeof(*entry));
+        if (!are_all_read || !is_from_file(l, span_of(*entry, strcspn(*entry, "=")))) {
+            buf_bytes(&all, entry, sizeof(*entry));
+        }
     }
     for (uint32_t i = 0; i < l->service_variables.count; i++) {
         const struct file_variable *v = l->service_variables.items[i];
@@ -166,4 +184,22 @@ char **service_file_read(struct loader *l)
     }
     buf_bytes(&all, &(char *){NULL}, sizeof(char *));
     return (char **)(void *)all.ptr;
+}
+
+void service_file_hand_on(const struct loader *l)
+{
+    struct buf names = {0};
+    const char *before = getenv(SERVICE_VARIABLES);
+    buf_printf(&names, "%s", before ? before : "");
+    for (uint32_t i = 0; i < l->service_variables.count; i++) {
+        const char *name = ((const struct file_variable *)l->service_variables.items[i])->name;
+        if (getenv(name) && choice_index(buf_span(&names), span_str(name)) < 0) {
+            buf_printf(&names, "%s|", name);
+        }
+    }
+    if (names.len > 0) {
+        buf_u8(&names, '\0');
+        setenv(SERVICE_VARIABLES, (const char *)names.ptr, 1);
+    }
+    buf_deinit(&names);
 }

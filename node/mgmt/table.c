@@ -28,6 +28,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_local_offsets_ops) \
     X(mgmt_loop_turn_ops) \
     X(mgmt_local_health_ops) \
+    X(mgmt_local_settings_ops) \
     X(mgmt_check_ops) \
     X(mgmt_critical_ops) \
     X(mgmt_health_ops) \

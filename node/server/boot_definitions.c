@@ -39,18 +39,28 @@ static bool read_text(const char *path, struct buf *text, struct buf *why)
     return why->len == 0;
 }
 
-static bool add_file(json_t *all, const char *path)
+struct reading {
+    json_t *all;
+    uint64_t memory_bytes;  // What the parsed files may still take.
+    struct buf *error;
+};
+
+static enum rc add_file(struct reading *r, const char *path)
 {
     struct buf text = {0}, why = {0};
-    json_t *document = read_text(path, &text, &why) ? document_parse(buf_span(&text), &why) : NULL;
-    const bool ok = document && definitions_merge(all, document, &why);
-    if (!ok) {
-        log_critical("cannot load the definitions in %s: %.*s", path, (int)why.len, (const char *)why.ptr);
+    const bool is_read = read_text(path, &text, &why);
+    const uint64_t needed = is_read ? document_measure(buf_span(&text)).memory_bytes + text.len : 0;
+    const bool fits = needed <= r->memory_bytes;
+    r->memory_bytes -= fits ? needed : 0;
+    json_t *document = is_read && fits ? document_parse(buf_span(&text), &why) : NULL;
+    const bool ok = document && definitions_merge(r->all, document, &why);
+    if (!ok && fits) {
+        buf_printf(r->error, "cannot load the definitions in %s: %.*s", path, SPAN_TEXT(buf_span(&why)));
     }
     json_decref(document);
     buf_deinit(&text);
     buf_deinit(&why);
-    return ok;
+    return ok ? RC_OK : fits ? RC_INVALID : RC_FULL;
 }
 
 static int is_json_file(const struct dirent *entry)
@@ -60,36 +70,36 @@ static int is_json_file(const struct dirent *entry)
 }
 
 // A directory stands for its JSON files, in the order of their names.
-static bool add_path(json_t *all, const char *path)
+static enum rc add_path(struct reading *r, const char *path)
 {
     struct dirent **entries;
     const int count = scandir(path, &entries, is_json_file, alphasort);
     if (count < 0) {
-        return add_file(all, path);
+        return add_file(r, path);
     }
-    bool ok = count > 0;
-    if (!ok) {
-        log_critical("cannot load definitions: the directory %s has no *.json file", path);
+    enum rc rc = count > 0 ? RC_OK : RC_INVALID;
+    if (count == 0) {
+        buf_printf(r->error, "cannot load definitions: the directory %s has no *.json file", path);
     }
     for (int i = 0; i < count; i++) {
         struct buf file = {0};
         buf_printf(&file, "%s/%s%c", path, entries[i]->d_name, '\0');
-        ok = ok && add_file(all, (const char *)file.ptr);
+        rc = rc == RC_OK ? add_file(r, (const char *)file.ptr) : rc;
         buf_deinit(&file);
         free(entries[i]);
     }
     free(entries);
-    return ok;
+    return rc;
 }
 
-enum rc boot_definitions_read(struct node *n)
+enum rc boot_definitions_read(struct node *n, uint64_t memory_bytes, struct buf *error)
 {
     if (!n->config.load_definitions) {
         return RC_OK;
     }
     json_t *all = json_object();
-    const bool ok = add_path(all, n->config.load_definitions);
-    if (ok) {
+    const enum rc rc = add_path(&(struct reading){all, memory_bytes, error}, n->config.load_definitions);
+    if (rc == RC_OK) {
         char *body = json_dumps(all, JSON_COMPACT);
         n->definitions.request =
             json_pack("{s:s, s:[], s:{s:s}, s:s, s:s}", "verb", "import_definitions", "args", "options",
@@ -100,7 +110,7 @@ enum rc boot_definitions_read(struct node *n)
         free(body);
     }
     json_decref(all);
-    return ok ? RC_OK : RC_INVALID;
+    return rc;
 }
 
 void boot_definitions_deinit(struct boot_definitions *d)

@@ -2,6 +2,7 @@
 // load_definitions: every node imports the configured definitions at every start
 // (docs/reference/definitions.md).
 #pragma once
+#include "node/base/buf.h"
 #include "node/base/rc.h"
 #include <jansson.h>
 #include <stdatomic.h>
@@ -20,8 +21,9 @@ struct boot_definitions {
     _Atomic bool shared_holds_clients;
 };
 
-// Main thread, before the workers start: reads the files. Logs why if one cannot be read or is not JSON.
-MUST_USE enum rc boot_definitions_read(struct node *n);
+// Main thread, before the workers start: reads the files. Returns RC_INVALID, with the reason in `error`, if
+// one cannot be read or is not JSON, and RC_FULL if they would take more than `memory_bytes`.
+MUST_USE enum rc boot_definitions_read(struct node *n, uint64_t memory_bytes, struct buf *error);
 // Worker 0, every turn. Returns when it wants to run again. Stops the node if the definitions are wrong.
 uint64_t boot_definitions_turn(struct node *n, uint64_t now_ns);
 void boot_definitions_deinit(struct boot_definitions *d);

@@ -4,6 +4,7 @@
 #include "node/server/confinement.h"
 #include "node/base/decimal.h"
 #include "node/base/mem.h"
+#include "node/config/restart_check.h"
 #include <libgen.h>
 #include <limits.h>
 #include <stdio.h>
@@ -16,12 +17,13 @@
 enum confinement { FREE, TEMPORARY, HIDDEN, READ_ONLY };
 
 // Whatever a service starts inherits its variables, as the jobs of a CI runner do. Since version 248, systemd
-// also names the service's own process.
+// also names the service's own process. A check that the node has started stands for it.
 static bool is_service(void)
 {
     const char *named = getenv("SYSTEMD_EXEC_PID");
     uint64_t pid;
-    if (named && decimal_parse(span_str(named), UINT32_MAX, &pid) && pid != (uint64_t)getpid()) {
+    if (named && decimal_parse(span_str(named), UINT32_MAX, &pid) &&
+        pid != (uint64_t)(restart_check_is_asked() ? getppid() : getpid())) {
         return false;
     }
     return getenv("INVOCATION_ID") != NULL;

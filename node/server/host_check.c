@@ -97,14 +97,32 @@ static enum rc start_pool(void)
     return RC_OK;
 }
 
+static void note_obstacle(void *why, const struct host_finding *f)
+{
+    if (f->prevents_start && ((struct buf *)why)->len == 0) {
+        buf_printf(why, "%s To fix that, %s", f->problem, f->advice);
+    }
+}
+
+static void judge_start(const struct node *n, const struct host_judge *judge)
+{
+    struct measured_total memory;
+    measure_memory_total(n->config.total_memory, &memory);
+    judge_limits(n, judge, alarm_limit_bytes(&n->config.alarm_limits.memory, memory.bytes), memory.bytes);
+}
+
+bool host_check_limits(const struct node *n, struct buf *why)
+{
+    judge_start(n, &(struct host_judge){.node = n->config.node_name, .report = note_obstacle, .ctx = why});
+    return why->len == 0;
+}
+
 enum rc host_check_start(const struct node *n)
 {
     enum { WATCHES_A_LOOP = 4 };
     bool is_refused = false;
     const struct host_judge judge = {.node = n->config.node_name, .report = log_finding, .ctx = &is_refused};
-    struct measured_total memory;
-    measure_memory_total(n->config.total_memory, &memory);
-    judge_limits(n, &judge, alarm_limit_bytes(&n->config.alarm_limits.memory, memory.bytes), memory.bytes);
+    judge_start(n, &judge);
     const bool has_log_threads = log_threads_start();
     const uint32_t threads = threads_needed(n);
     host_judge_threads(&judge, has_log_threads ? host_try_threads(threads + HOST_SPARE_THREADS) : 0, threads);

@@ -12,6 +12,8 @@ int host_check_print(const struct node *n);
 // Before any data is opened: logs the findings on limits, and fails if the node cannot run under them. It
 // then starts the threads that would otherwise start on demand, when the host may no longer allow it.
 MUST_USE enum rc host_check_start(const struct node *n);
+// Only whether the limits of open files and file size allow a start. If not, the empty `why` gets the reason.
+bool host_check_limits(const struct node *n, struct buf *why);
 // Adds to the error of a full disk that it lacks inodes, if it does.
 void host_check_explain_no_space(const struct node *n, struct buf *error);
 // Worker 0, for doctor, after a probe was begun (node/alarm/host_probe.h).

@@ -152,7 +152,7 @@ static bool is_enabled(const struct listeners *all, const struct node_listener *
     return l->plugin == 0 || (l->plugin & atomic_load(&all->shared_plugins));
 }
 
-static bool is_wanted(const struct listeners *all, const struct node_listener *l)
+bool listeners_want(const struct listeners *all, const struct node_listener *l)
 {
     return !l->is_skipped && is_enabled(all, l) && implied_listener_is_chosen(all, l) &&
            (l->is_http || !atomic_load(&all->shared_is_suspended));
@@ -169,11 +169,9 @@ static bool skip_if_optional(const struct node_listener *l, struct buf *error)
     return l->is_optional;
 }
 
-enum rc listeners_prepare(struct node *n, struct buf *error)
+void listeners_build(struct node *n)
 {
     struct listeners *l = &n->listeners;
-    descriptors_log(&n->descriptors);
-    socket_owners_init(&n->watchdog.sockets);
     l->is_plain_amqp_off = n->config.amqp.is_tcp_off;
     for (uint32_t i = 0; protocol_at(i); i++) {
         add(n, i, false);
@@ -201,8 +199,17 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
         add_http(n, &sites[i], true);
     }
     implied_listeners_prepare(l, n->config.cluster_address);
+}
+
+enum rc listeners_prepare(struct node *n, struct buf *error)
+{
+    struct listeners *l = &n->listeners;
+    descriptors_log(&n->descriptors);
+    socket_owners_init(&n->watchdog.sockets);
+    listeners_build(n);
     for (uint32_t i = 0; i < l->count; i++) {
-        const enum rc rc = is_wanted(l, &l->all[i]) ? net_listener_probe(&l->all[i].endpoint, error) : RC_OK;
+        const enum rc rc =
+            listeners_want(l, &l->all[i]) ? net_listener_probe(&l->all[i].endpoint, error) : RC_OK;
         l->all[i].is_skipped = rc != RC_OK;
         if (rc != RC_OK && !skip_if_optional(&l->all[i], error)) {
             return rc;
@@ -239,7 +246,7 @@ json_t *listeners_json(void *node)
     describe(all, n->config.cluster_address, "clustering", "inter-node and CLI tool communication", NULL);
     for (uint32_t i = 0; i < n->listeners.count; i++) {
         const struct node_listener *l = &n->listeners.all[i];
-        if (is_wanted(&n->listeners, l)) {
+        if (listeners_want(&n->listeners, l)) {
             describe(all, l->endpoint.address, l->protocol_name, l->purpose,
                      implied_listener_exposed_by(&n->listeners, l));
         }
@@ -351,7 +358,7 @@ static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_a
     struct buf why = {0};
     for (uint32_t i = 0; i < n->listeners.count; i++) {
         struct node_listener *l = &n->listeners.all[i];
-        if (l->is_http == is_http && l->open && !is_wanted(&n->listeners, l)) {
+        if (l->is_http == is_http && l->open && !listeners_want(&n->listeners, l)) {
             net_listener_close(l->open);
             l->open = NULL;
             log_notice("no longer listening for %s on %s", l->purpose, l->endpoint.address);
@@ -360,7 +367,7 @@ static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_a
     // Twins share a port, so one is opened only after the other has been closed.
     for (uint32_t i = 0; i < n->listeners.count; i++) {
         struct node_listener *l = &n->listeners.all[i];
-        if (l->is_http != is_http || l->open || !is_wanted(&n->listeners, l)) {
+        if (l->is_http != is_http || l->open || !listeners_want(&n->listeners, l)) {
             continue;
         }
         if (net_listener_open(loop, &l->endpoint, accepted, ctx, &l->open, &why) == RC_OK) {

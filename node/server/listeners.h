@@ -47,6 +47,8 @@ struct listeners {
     struct quota http_connections;
 };
 
+void listeners_build(struct node *n);  // Only the first half of listeners_prepare, for a check.
+bool listeners_want(const struct listeners *all, const struct node_listener *l);  // Whether it is to be open.
 // Main thread, before the workers start. Builds the endpoints, and fails if a configured port is taken.
 MUST_USE enum rc listeners_prepare(struct node *n, struct buf *error);
 // Any thread. A new reference: [{"protocol", "interface", "port", "purpose"}]. A listener also has

@@ -16,6 +16,7 @@
 #include "node/server/node.h"
 #include "node/server/options.h"
 #include "node/server/rescue.h"
+#include "node/server/start_check.h"
 #include "node/server/supervisor.h"
 #include "node/setup/setup.h"
 #include <errno.h>
@@ -299,21 +300,18 @@ int main(int argc, char **argv)
     if (n->config.workers == 0) {
         n->config.workers = default_workers(&n->config);
     }
-    if (!n->config.import.source && task != TASK_RESCUE && boot_definitions_read(n) != RC_OK) {
-        exit(78);  // EX_CONFIG
-    }
-    if (task == TASK_CHECK_CONFIG) {
-        pthread_sigmask(SIG_UNBLOCK, &signals, NULL);
-        options_print_settings(&n->config);
-    }
     descriptors_init(&n->descriptors, &n->config);
     reserves_plan(n);
-    if (task == TASK_CHECK_HOST) {
+    if (task == TASK_CHECK_CONFIG || task == TASK_CHECK_HOST) {
         pthread_sigmask(SIG_UNBLOCK, &signals, NULL);
-        exit(host_check_print(n));
+        end_process(task == TASK_CHECK_CONFIG ? start_check_config(n) : start_check_host(n));
+    }
+    struct buf error = {0};
+    if (!n->config.import.source && task != TASK_RESCUE && boot_definitions_read(n, UINT64_MAX, &error) != RC_OK) {
+        log_critical("%.*s", SPAN_TEXT(buf_span(&error)));
+        exit(78);  // EX_CONFIG
     }
     log_notice("starting node %s on %s", n->config.node_name, n->config.data_dir);
-    struct buf error = {0};
     if (confinement_forbids_folder(n->config.data_dir, &error)) {
         log_critical("cannot use the data directory: %.*s", SPAN_TEXT(buf_span(&error)));
         exit(78);

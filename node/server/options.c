@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The server's command line, and the options that do not start a node.
 #include "node/server/options.h"
-#include "consensus/peer/identity.h"
 #include "node/auth/backend.h"
 #include "node/base/env.h"
 #include "node/base/log.h"
@@ -9,7 +8,6 @@
 #include "node/broker/rules.h"
 #include "node/config/data_owner.h"
 #include "node/config/loader.h"
-#include "node/config/restart_check.h"
 #include "node/link/shovel/shovel.h"
 #include "node/net/trial_ca.h"
 #include "node/protocol/registry.h"
@@ -17,10 +15,10 @@
 #include "node/server/confinement.h"
 #include "node/server/daemon.h"
 #include "node/server/dev_node.h"
+#include "node/server/service_user.h"
 #include "node/server/switches.h"
 #include <getopt.h>
 #include <libgen.h>
-#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sysexits.h>
@@ -43,7 +41,7 @@ static const char usage_text[] =
     "  --data-dir DIR      Keep the node's data in DIR.\n"
     "  --node NAME@HOST    Name the node.\n"
     "  -detached           Run in the background and log to a file, as rabbitmq-server does.\n"
-    "  --check-config      Check the configuration, print the effective values and exit.\n"
+    "  --check-config      Check whether the node would start, print the effective values and exit.\n"
     "  --check-host        Check the limits and the data directory's file system, time a sync, and exit.\n"
     "  --rescue FILE       Write a backup from a data directory on which no node runs, and exit.\n"
     "  --config-reference  Print the reference of all configuration keys and exit.\n"
@@ -219,59 +217,6 @@ static void report(const struct options *o, enum log_level level, struct span li
     }
 }
 
-// Returns 0 unless the directory is a member's. Its node may be running, so this takes no lock.
-static uint32_t level_of_data(const struct node_config *c)
-{
-    char path[PATH_MAX];
-    snprintf(path, sizeof(path), "%s/identity", c->data_dir);
-    struct buf bytes = {0};
-    struct identity identity;
-    const bool is_read =
-        files_read_whole(path, &bytes) == 0 && identity_decode(buf_span(&bytes), &identity) == RC_OK;
-    buf_deinit(&bytes);
-    return is_read && !identity_is_blank(&identity) ? identity.level : 0;
-}
-
-// The configuration is valid all the same, so only a rolling restart fails for this.
-static void check_level(const struct node_config *c)
-{
-    const uint32_t level = level_of_data(c);
-    if (level == 0 || level >= CLUSTER_LEVEL_FLOOR) {
-        return;
-    }
-    fprintf(stderr,
-            "%s: the node's data is at cluster level %u, and a rolling upgrade to " WARREN_VERSION
-            " needs level %d. Run "
-            "`warrenctl enable_feature_flag warren_level_%d` while all nodes run " WARREN_PREVIOUS_VERSION
-            ", or stop all "
-            "nodes and start them with " WARREN_VERSION "\n",
-            restart_check_is_asked() ? "error" : "warning", level, CLUSTER_LEVEL_FLOOR, CLUSTER_LEVEL_FLOOR);
-    if (restart_check_is_asked()) {
-        exit(EX_CONFIG);
-    }
-}
-
-_Noreturn void options_print_settings(const struct node_config *c)
-{
-    static struct buf text, error;
-    if (!restart_check_judge(c, &text, &error)) {
-        fprintf(stderr, "error: %.*s\n", SPAN_TEXT(buf_span(&error)));
-        exit(EX_CONFIG);
-    }
-    check_level(c);
-    for (uint32_t i = 0; i < c->settings_count; i++) {
-        const struct config_setting *s = &c->settings[i];
-        if (!s->is_ignored && strcmp(s->origin, "default") != 0) {
-            const char *quote = s->value[0] == '\0' || strpbrk(s->value, "# \t") ? "'" : "";
-            quote = strpbrk(config_setting_shown(s), "\r\n") ? "'''" : quote;
-            buf_printf(&text, "%s = %s%s%s  # %s\n", s->key, quote, config_setting_shown(s), quote,
-                       s->origin);
-        }
-    }
-    buf_printf(&text, "# The configuration is valid.\n");
-    print_and_exit(buf_span(&text));
-}
-
 static void explain_confinement(const char *file)
 {
     char *copy = mem_strndup(file, strlen(file));
@@ -326,11 +271,16 @@ static enum rc load_dev_config(const struct options *o, struct node_config *c, s
     return dev_settings_load(c, &o->sources, settings, warnings, error);
 }
 
-static enum rc load_config(const struct options *o, struct node_config *c, struct buf *warnings,
-                           struct buf *error)
+static enum rc load_config(struct options *o, struct node_config *c, struct buf *warnings, struct buf *error)
 {
-    TRY(o->is_dev ? load_dev_config(o, c, warnings, error)
-                  : node_config_load(c, &o->sources, warnings, error));
+    if (o->is_dev) {
+        TRY(load_dev_config(o, c, warnings, error));
+    } else if (o->is_check) {
+        TRY(service_user_load_config(c, &o->sources, warnings, error));
+    } else {
+        TRY(loader_load(c, &o->sources, service_file_hand_on, warnings, error));
+        o->sources.environment = environ;  // It may have moved.
+    }
     c->rescue_file = o->rescue_file;
     if (o->task != TASK_SERVE) {
         return RC_OK;

@@ -392,10 +392,14 @@ def test_the_first_process_of_a_container_restarts(installation):
 
 
 @pytest.mark.long
-def test_a_node_that_does_not_come_back_ends_the_run(three):
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        with with_line(three, "n2", f"listeners.tcp.2 = 127.0.0.1:{taken.getsockname()[1]}"):
-            assert "timed out waiting for n2@localhost to start" in refusal(three, "-t", "10")
+def test_a_node_that_does_not_come_back_ends_the_run(three, installation):
+    once = installation.folder / "has-failed"
+    installation.replace_server(f"""#!/bin/sh
+case "$*" in *--check-config) ;; *n2.conf*) [ -e '{once}' ] || {{ touch '{once}'; exit 69; }};; esac
+exec '{build}/warren' "$@"
+""".encode())
+    error = refusal(three, "-t", "10")
+    assert "timed out waiting for n2@localhost to start" in error and "n2@localhost is not running" in error
     assert restarts(three) == [1, 1, 0] and three.takes_clients("n1") and three.takes_clients("n3")
     three.do("start", "n2")
     assert "n1@localhost has restarted since" in three.ctl("n1", *ROLLING_RESTART).stdout

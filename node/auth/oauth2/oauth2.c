@@ -89,7 +89,7 @@ static void *open_backend(const struct auth_setup *setup, struct buf *error)
         }
     }
     for (uint32_t i = 0; i < settings->servers.count; i++) {
-        if (first_user_of_provider(settings, i) == i) {
+        if (first_user_of_provider(settings, i) == i && !setup->is_check) {
             provider_start(o->providers[i]);
         }
     }

@@ -16,6 +16,7 @@
 #include "node/mgmt/cluster/restart_safety.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/health/quorum_critical.h"
+#include "node/mgmt/settings/next_start.h"
 #include "node/mgmt/walk.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -87,11 +88,6 @@ struct inspection {
     json_t *facts;
     struct span vhost;  // During the walk.
     json_int_t queues_count;
-    uv_work_t work;  // The pool's thread has the fields below.
-    char *const *argv;
-    const struct node_config *settings;
-    struct installed_program program;
-    struct buf complaint;
 };
 
 static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
@@ -135,40 +131,30 @@ static void check_majorities(void *ctx)
     quorum_critical_check(in->request, QUORUM_AT_BEST, answer_inspection, in);
 }
 
-static void check_program(uv_work_t *work)
+static void on_start_checked(void *ctx, const struct next_start *next)
 {
-    struct inspection *in = container_of(work, struct inspection, work);
-    const bool is_ok = installed_program_check(in->argv, in->settings, &in->program, &in->complaint);
-    assert(is_ok == (in->complaint.len == 0));
-}
-
-static void on_program_checked(uv_work_t *work, int status)
-{
-    (void)status;
-    struct inspection *in = container_of(work, struct inspection, work);
-    struct mgmt *c = in->request->mgmt;
-    if (in->complaint.len > 0) {
-        mgmt_error(in->request, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&in->complaint)));
-        buf_deinit(&in->complaint);
-        free(in);
+    struct mgmt_request *r = ctx;
+    struct mgmt *c = r->mgmt;
+    if (next->obstacle.len > 0) {
+        mgmt_error(r, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&next->obstacle)));
         return;
     }
-    in->facts = json_pack("{s:s, s:s, s:s, s:s, s:o, s:[]}", "state", "done", "process", own_process(c).text,
-                          "version", WARREN_VERSION, "installed_version", in->program.version, "installation",
-                          json_sprintf("%08x", in->program.fingerprint), "classic_queues");
+    struct inspection *in = mem_alloc(sizeof(*in));
+    *in = (struct inspection){.request = r};
+    in->facts = json_pack(
+        "{s:s, s:s, s:s, s:s, s:o, s:[], s:o*, s:O*}", "state", "done", "process", own_process(c).text,
+        "version", WARREN_VERSION, "installed_version", next->program.version, "installation",
+        json_sprintf("%08x", next->program.fingerprint), "classic_queues", "changes",
+        next_start_changes(c, next), "unchecked", json_object_get(next->report, "unchecked"));
     const struct broker_visitor visitor = {.vhost = enter_vhost, .queue = note_unreplicated};
     mgmt_walk(c, "restart_inspect", &visitor, check_majorities, in);
 }
 
 static void restart_inspect(struct mgmt_request *r)
 {
-    if (!is_for_this_process(r)) {
-        return;
+    if (is_for_this_process(r)) {
+        next_start_check(r->mgmt, on_start_checked, r);
     }
-    struct inspection *in = mem_alloc(sizeof(*in));
-    *in =
-        (struct inspection){.request = r, .argv = r->mgmt->config.argv, .settings = r->mgmt->config.settings};
-    uv_queue_work(r->mgmt->config.loop, &in->work, check_program, on_program_checked);
 }
 
 static void restart_check(struct mgmt_request *r)

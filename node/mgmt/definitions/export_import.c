@@ -350,9 +350,14 @@ static bool check_options(struct mgmt_request *r)
     return !request_option(r, "vhost", NULL) || request_vhost(r);
 }
 
+static bool is_only_check(struct mgmt_request *r)
+{
+    return strcmp(r->op->name, "check_boot_definitions") == 0;
+}
+
 static bool is_at_start(struct mgmt_request *r)
 {
-    return strcmp(text_at(r->request, "address"), "load_definitions") == 0;
+    return is_only_check(r) || strcmp(text_at(r->request, "address"), "load_definitions") == 0;
 }
 
 // Nobody can answer a node that is starting, and the sender of a restore has judged its plan already.
@@ -370,6 +375,11 @@ static void on_effects(void *ctx)
 static void on_checked(void *ctx)
 {
     struct import *im = ctx;
+    if (im->input.why.len == 0 && is_only_check(im->request)) {
+        mgmt_ok(im->request, NULL);
+        import_free(im);
+        return;
+    }
     if (im->input.why.len == 0) {
         const struct policy_effects_query query = {.document = im->input.document};
         policy_effects_find(&im->effects, im->request, &query, on_effects, im);
@@ -466,6 +476,10 @@ static const struct mgmt_op ops[] = {
          "policies would remove waiting messages, it needs --accept-loss.",
      .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE | MGMT_READS_DEFINITIONS | MGMT_OVER_URL,
      .timeout_s = 600},
+    {.name = "check_boot_definitions",  // Whether a start would import them.
+     .run = import_definitions,
+     .usage = "[--skip-if-unchanged]",
+     .flags = MGMT_INTERNAL | MGMT_LOCAL | MGMT_READS_DEFINITIONS},
     {.name = "restore_definitions",
      .run = restore_definitions,
      .audit_name = "restore_definitions",

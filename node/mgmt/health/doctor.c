@@ -23,6 +23,7 @@ static void destroy(struct doctor *d)
     json_decref(d->members);
     json_decref(d->statuses);
     json_decref(d->facts);
+    json_decref(d->settings);
     json_decref(d->links);
     json_decref(d->offsets);
     json_decref(d->relays);
@@ -89,6 +90,7 @@ static void examine(struct doctor *d)
     doctor_check_majority(d);
     doctor_check_reach(d);
     doctor_check_nodes(d);
+    doctor_check_settings(d);
     doctor_check_closed_vhosts(d);
     doctor_check_standbys(d);
     doctor_check_links(d);
@@ -143,6 +145,12 @@ static void on_facts(void *ctx, uint32_t node_id, json_t *answer)
 {
     struct doctor *d = ctx;
     json_object_set(d->facts, node_name_of(d->request->mgmt, node_id), json_object_get(answer, "object"));
+}
+
+static void on_settings(void *ctx, uint32_t node_id, json_t *answer)
+{
+    struct doctor *d = ctx;
+    json_object_set(d->settings, node_name_of(d->request->mgmt, node_id), answer);
 }
 
 static void on_links(void *ctx, uint32_t node_id, json_t *answer)
@@ -235,6 +243,7 @@ static void doctor(struct mgmt_request *r)
     *d = (struct doctor){.request = r,
                          .statuses = json_object(),
                          .facts = json_object(),
+                         .settings = json_object(),
                          .links = json_array(),
                          .offsets = json_object(),
                          .relays = json_object(),
@@ -255,6 +264,9 @@ static void doctor(struct mgmt_request *r)
     if (request_has_access(r, MGMT_MONITORING)) {
         d->waiting++;
         mgmt_ask_all(r->mgmt, doctor_links_request(), timeout_ms / 2, on_links, on_answers, d);
+    }
+    if (request_has_access(r, MGMT_MONITORING) && d->group == 0) {
+        ask_all(d, "local_settings", timeout_ms < half_left_ms ? timeout_ms : half_left_ms, on_settings);
     }
     d->waiting++;
     mgmt_ask_all(r->mgmt, doctor_offsets_request(d), timeout_ms / 2, doctor_offsets_add, on_answers, d);

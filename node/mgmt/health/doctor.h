@@ -19,6 +19,7 @@ struct doctor {
     json_t *members;   // The names of all nodes, sorted.
     json_t *statuses;  // The answers to status, by node name.
     json_t *facts;     // Those to local_health.
+    json_t *settings;  // The whole answers to local_settings, errors included.
     json_t *links;     // The rows that doctor_links_request has brought.
     json_t *offsets;   // By node name: its answer to doctor_offsets_request.
     json_t *relays;    // For each running node that this one cannot reach, the names of the nodes that can.
@@ -96,6 +97,9 @@ json_t *doctor_offsets_request(const struct doctor *d);  // For every node.
 void doctor_offsets_add(void *doctor, uint32_t node_id, json_t *answer);
 // Calls `done`, possibly from inside the call.
 void doctor_check_offsets(struct doctor *d, void (*done)(struct doctor *d));
+
+// doctor_settings.c
+void doctor_check_settings(struct doctor *d);
 
 // doctor_version.c
 void doctor_check_announced_version(struct doctor *d);

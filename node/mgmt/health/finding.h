@@ -18,7 +18,7 @@ extern const char *const doctor_check_names[DOCTOR_CHECKS];
 
 // What a finding is about.
 struct subject {
-    const char *kind;   // "queue", "exchange", "link", "zone", "vhost", "node" or "cluster".
+    const char *kind;   // "queue", "exchange", "link", "zone", "vhost", "node", "setting" or "cluster".
     struct span vhost;  // Empty if it is in none.
     struct span name;
 };

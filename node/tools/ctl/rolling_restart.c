@@ -250,6 +250,21 @@ static void show_classic_queues(const struct run *r, const json_t *node)
     }
 }
 
+static void show_changes(const struct run *r, const json_t *node)
+{
+    const json_t *changes = json_object_get(node, "changes");
+    for (size_t i = 0; i < json_array_size(changes); i++) {
+        const json_t *c = json_array_get(changes, i);
+        say(r, "  %s will change from %s to %s.", text_at(c, "key"), text_at(c, "old"), text_at(c, "new"));
+    }
+    if (!changes) {
+        say(r, "  Its present release cannot list the keys that will change.");
+    }
+    if (*text_at(node, "unchecked")) {
+        say(r, "  The check is incomplete: %s.", text_at(node, "unchecked"));
+    }
+}
+
 static void show_plan(const struct run *r)
 {
     for (size_t i = 0; i < json_array_size(r->nodes); i++) {
@@ -266,6 +281,7 @@ static void show_plan(const struct run *r)
             closing_ports_warn(r->target, name, text_at(node, "version"));
         }
         show_classic_queues(r, node);
+        show_changes(r, node);
     }
 }
 
@@ -371,6 +387,27 @@ static void stop_node(struct run *r, json_t *node)
     }
 }
 
+// Adds to the error what the cluster knows of a node that has not come back, such as why it is refused.
+static void explain_absence(struct run *r, const char *name)
+{
+    json_t *request = request_for(r, NULL, "doctor", json_array());
+    json_t *answer = ask(r, request, await_safety.answer_ms);
+    const json_t *findings = json_object_get(json_object_get(answer, "object"), "findings");
+    struct buf text = {0};
+    buf_printf(&text, "%s\n", text_at(r->error, "error"));
+    for (size_t i = 0; i < json_array_size(findings); i++) {
+        const json_t *f = json_array_get(findings, i);
+        if (strcmp(text_at(f, "node"), name) == 0 && strcmp(text_at(f, "severity"), "critical") == 0) {
+            buf_printf(&text, "%s\n", text_at(f, "problem"));
+        }
+    }
+    buf_printf(&text, "On its host, its log and `warren --check-config` say why it does not start.");
+    json_object_set_new(r->error, "error", json_stringn((const char *)text.ptr, text.len));
+    buf_deinit(&text);
+    json_decref(answer);
+    json_decref(request);
+}
+
 static void restart_node(struct run *r, json_t *node)
 {
     const char *name = text_at(node, "node");
@@ -380,6 +417,9 @@ static void restart_node(struct run *r, json_t *node)
     }
     r->due--;
     json_t *next = take_step(r, &await_next, name, json_pack("[s]", text_at(node, "process")));
+    if (!next) {
+        explain_absence(r, name);
+    }
     if (next && strcmp(text_at(next, "version"), text_at(node, "installed_version")) != 0) {
         r->error = cli_error(EXIT_SOFTWARE, "%s has come back with Warren %s instead of %s; see its log.",
                              name, text_at(next, "version"), text_at(node, "installed_version"));

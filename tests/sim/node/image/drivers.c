@@ -5,8 +5,11 @@
 #include "node/base/cluster_time.h"
 #include "node/base/cpu_clock.h"
 #include "node/base/minmax.h"
+#include "node/config/installed_program.h"
 #include "node/server/http_thread.h"
 #include "node/server/node.h"
+#include "node/server/service_user.h"
+#include "node/server/start_check.h"
 #include "node/setup/setup.h"
 #include "tests/sim/node/kernel.h"
 #include <stdio.h>
@@ -161,4 +164,43 @@ void setup_run_if_asked(int argc, char **argv)
 {
     (void)argc;
     (void)argv;
+}
+
+// ---- The check of a start ----
+
+// A simulated machine runs no second program, and its configuration does not change.
+// NOLINTBEGIN(bugprone-reserved-identifier): the linker's --wrap option gives this name.
+__typeof__(installed_program_check) __wrap_installed_program_check;
+
+bool __wrap_installed_program_check(char *const *argv, const struct node_config *running,
+                                    struct installed_program *out, struct buf *why)
+{
+    (void)argv;
+    (void)running;
+    (void)out;
+    (void)why;
+    return true;
+}
+// NOLINTEND(bugprone-reserved-identifier)
+
+enum rc service_user_load_config(struct node_config *c, const struct config_sources *sources,
+                                 struct buf *warnings, struct buf *error)
+{
+    (void)c;
+    (void)sources;
+    (void)warnings;
+    (void)error;
+    kernel_panic("is run as a check");
+}
+
+int start_check_config(struct node *n)
+{
+    (void)n;
+    kernel_panic("is run with --check-config");
+}
+
+int start_check_host(struct node *n)
+{
+    (void)n;
+    kernel_panic("is run with --check-host");
 }
