@@ -21,7 +21,7 @@ from real_rabbitmq import RabbitMQ
 from standby_sites import StandbySite
 from switch import PASSWORD, Switch, put
 from waiting import wait_until
-from warren import AS_SHIPPED, LEVEL, PREVIOUS_RELEASE, ROLLING_RESTART, Cluster, build, release_build
+from warren import AS_SHIPPED, LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build
 from worker_teams import PREFETCH, Costs
 
 pytestmark = pytest.mark.long
@@ -133,9 +133,10 @@ def upgrade(site, _):
 
 
 def restart_by_command(site, _):
+    """It keeps the default pause between two nodes. The README says what Celery does without one."""
     set_engine(site, "raft")
     site.broker.ctl("n1", "await_settled")
-    assert len(site.broker.json("n2", *ROLLING_RESTART)["restarted"]) == len(NODES)
+    assert len(site.broker.json("n2", "rolling_restart")["restarted"]) == len(NODES)
     yield
 
 
