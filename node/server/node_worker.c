@@ -15,6 +15,7 @@
 #include "node/broker/policies/compatibility.h"
 #include "node/broker/held_replicas.h"
 #include "node/broker/policies/message_limit.h"
+#include "node/queue/queue_quiet.h"
 #include "node/queue/queue_turn.h"
 #include "node/quota/quotas.h"
 #include "node/server/node.h"
@@ -33,6 +34,12 @@ void node_post(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg)
 {
     struct node *n = ctx;
     worker_post(n->workers[worker].worker, fn, arg);
+}
+
+static void post_quietly(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg, const _Atomic bool *shared_wakes)
+{
+    struct node *n = ctx;
+    worker_post_quietly(n->workers[worker].worker, fn, arg, shared_wakes);
 }
 
 void node_post_management(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg)
@@ -291,6 +298,7 @@ void node_worker_attach(struct node_worker *w)
     };
     queue_hooks_configure(&n->config, &q);
     w->queues = queue_service_create(&q);
+    queue_service_allow_quiet(w->queues, post_quietly);
     atomic_store_explicit(&w->shared_queues, w->queues, memory_order_release);
     drivers_attach(w);
     struct broker_config b = {

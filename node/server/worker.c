@@ -116,8 +116,9 @@ static void on_prepare(uv_prepare_t *p)
     slice_run(env_system_clock());
     uint64_t deadline = w->config.turn(w->config.ctx);
     deadline = min_u64(deadline, turn_watches_run());
-    // What the turn itself posted to this worker must not wait for a wake-up that has been eaten.
-    if (w->wants_turn || w->taken || atomic_load_explicit(&w->inbox.shared_head, memory_order_relaxed)) {
+    // What the turn itself posted to this worker must not wait for a wake-up that has been eaten. Nor must a quiet
+    // post that the turn has begun to wait for.
+    if (w->wants_turn || w->taken || atomic_load(&w->inbox.shared_head)) {
         deadline = 0;
     }
     if (block_sweep(SWEEP_BYTES) || slice_has_tasks()) {
@@ -220,18 +221,33 @@ static void run_post(struct job *j)
     free(p);
 }
 
+// The inbox may hold a quiet post, so that it is not empty says nothing.
 void worker_give_back(struct worker *w, struct job *job)
 {
-    if (inbox_push(&w->inbox, job)) {
-        worker_wake(w);
-    }
+    (void)inbox_push(&w->inbox, job);
+    worker_wake(w);
+}
+
+static struct job *post_create(const char *what, void (*fn)(void *arg), void *arg)
+{
+    struct post *p = mem_alloc(sizeof(*p));
+    *p = (struct post){.job.done = run_post, .fn = fn, .arg = arg, .sliced_as = what};
+    return &p->job;
 }
 
 void worker_post_sliced(struct worker *w, const char *what, void (*fn)(void *arg), void *arg)
 {
-    struct post *p = mem_alloc(sizeof(*p));
-    *p = (struct post){.job.done = run_post, .fn = fn, .arg = arg, .sliced_as = what};
-    worker_give_back(w, &p->job);
+    worker_give_back(w, post_create(what, fn, arg));
+}
+
+// Either this sees the flag, or the worker sees the job after it has set the flag.
+void worker_post_quietly(struct worker *w, void (*fn)(void *arg), void *arg, const _Atomic bool *shared_wakes)
+{
+    (void)inbox_push(&w->inbox, post_create(NULL, fn, arg));
+    atomic_thread_fence(memory_order_seq_cst);
+    if (atomic_load(shared_wakes)) {
+        worker_wake(w);
+    }
 }
 
 void worker_post(struct worker *w, void (*fn)(void *arg), void *arg)

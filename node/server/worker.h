@@ -6,6 +6,7 @@
 #pragma once
 #include "node/base/exec.h"
 #include "node/base/rc.h"
+#include <stdbool.h>
 #include <stdint.h>
 #include <uv.h>
 
@@ -36,6 +37,8 @@ const char *worker_name(const struct worker *w);
 void worker_post(struct worker *w, void (*fn)(void *arg), void *arg);
 // Like worker_post, but the worker passes `fn` to slice_defer.
 void worker_post_sliced(struct worker *w, const char *what, void (*fn)(void *arg), void *arg);
+// Like worker_post, but a worker that waits goes on waiting unless `*shared_wakes` is set. Only that worker sets it.
+void worker_post_quietly(struct worker *w, void (*fn)(void *arg), void *arg, const _Atomic bool *shared_wakes);
 // Calls job->done on the worker. Any thread (executors).
 void worker_give_back(struct worker *w, struct job *job);
 // Makes the worker run a turn soon. Any thread.

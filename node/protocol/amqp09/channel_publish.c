@@ -12,6 +12,7 @@
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
 #include "node/base/crc32c.h"
+#include "node/queue/queue_quiet.h"
 #include "node/session/behaviours.h"
 #include "proto/parts.h"
 #include "proto/record.h"
@@ -374,6 +375,12 @@ static void accepted(struct channel *ch, const struct client_message *in, struct
         return;
     }
     ch->numbered = result->number;
+    // A caller waits for its reply, and not for the queue.
+    const struct publisher_route *route = &result->route;
+    if (ch->reply && !ch->is_confirming && route->count == 1 && !route->shared && !route->is_rejected &&
+        publisher_queue_is_open(route->queues[0])) {
+        queue_session_note_unawaited(route->queues[0]->session);
+    }
     if (is_returned) {
         channel_return(ch, in->exchange, in->routing_key, header, in->body);
     }

@@ -117,6 +117,7 @@ void queue_session_destroy(struct queue_session *s)
     free(s->inbox);
     budget_leave(&s->waiter);
     queue_spare_forget(s);
+    queue_quiet_forget(s);
     list_remove(&s->dirty);
     queue_session_move(s, SESSION_ENDED);
     list_remove(&s->in_link);
@@ -201,6 +202,7 @@ static uint64_t session_publish(struct queue_session *s, const struct queue_publ
     const uint64_t window = queue_session_charge(s, s->service->config.budget);
     s->is_full |= s->charged >= window;
     s->is_flood = p->is_flood;
+    s->is_publish_unawaited = false;
     queue_session_mark(s);
     return seq - s->publish_base;
 }
@@ -228,6 +230,7 @@ uint64_t queue_client_push(struct queue_session *s, enum queue_command_kind kind
     if (body.len > 0) {
         memcpy(to + scratch->len, body.ptr, body.len);
     }
+    s->has_awaited_control = true;
     queue_session_mark(s);
     return seq;
 }
@@ -450,6 +453,7 @@ static bool session_sync(struct queue_session *s, struct queue_wait *w)
         return false;
     }
     list_add_tail(&s->waits, &w->link);
+    queue_quiet_update(s);
     return true;
 }
 
@@ -733,6 +737,7 @@ void queue_session_turn(struct queue_session *s)
     if (!queue_spare_keep(s)) {
         queue_end_push(s);
     }
+    queue_quiet_update(s);
     send_pending(s);
     if (queue_session_waits(s)) {
         queue_service_arm_check(s->service);

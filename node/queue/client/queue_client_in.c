@@ -199,6 +199,7 @@ void queue_client_applied(struct queue_session *s, uint32_t attach, const uint64
     controls_applied(s, seq[QUEUE_STREAM_CONTROL]);
     queue_client_publishes_applied(s, seq[QUEUE_STREAM_PUBLISH], rejected, rejected_count);
     queue_session_end_waits(s);
+    queue_quiet_update(s);
 }
 
 // ---- attached or not -----------------------------------------------------------------------------------------------

@@ -193,6 +193,7 @@ size_t queue_lane_begin(struct queue_lane *lane, enum queue_item_type type, uint
     if (lane->out.cap == 0) {
         buf_reserve(&lane->out, lane->posted_bytes);  // Growing from nothing would copy the batch once more.
     }
+    lane->has_urgent_item |= type != QUEUE_ITEM_APPLIED;
     return queue_item_begin(&lane->out, type, group, session, attach);
 }
 
@@ -389,9 +390,13 @@ static void post_to_worker(struct queue_lane *lane, size_t last_at, struct block
         const size_t batch_bytes = lane->has_large_item ? 0 : lane->out.len;
         lane->posted_bytes = max_u64(batch_bytes, min_u64(lane->posted_bytes, LIMIT_FRAME_BYTES) / 8 * 7);
         buf_init(&lane->out);
-        l->post(l->post_ctx, lane->worker, letter_open, letter);
+        if (lane->has_urgent_item || !l->post_quietly) {
+            l->post(l->post_ctx, lane->worker, letter_open, letter);
+        } else {
+            l->post_quietly(l->post_ctx, lane->worker, letter_open, letter, &to->lanes.shared_awaits_applied);
+        }
     }
-    lane->has_large_item = false;
+    lane->has_large_item = lane->has_urgent_item = false;
     lane->out.len = 0;
 }
 

@@ -11,6 +11,7 @@
 // Thread: the worker's.
 #pragma once
 #include "node/carrier/carrier.h"
+#include "node/queue/queue_quiet.h"
 #include "node/queue/wire/queue_wire.h"
 
 #define QUEUE_LANES_TRIM_NS 1000000000ull
@@ -20,6 +21,8 @@ struct queue_lanes {
     struct budget *budget;
     uint32_t node, worker;  // Own.
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
+    queue_post_quietly_fn *post_quietly;  // May be NULL.
+    _Atomic bool shared_awaits_applied;   // For other workers' post_quietly. Sequentially consistent.
     void *post_ctx;
     struct queue_service *(*peer)(void *ctx, uint32_t worker);
     void (*receive)(struct queue_service *q, struct span items);  // On the worker of `q`.
@@ -44,6 +47,7 @@ struct queue_lane {
     uint32_t node, worker;
     struct buf out;             // Items of the batch being filled.
     size_t posted_bytes;        // The size of the larger recent batches that went to another worker.
+    bool has_urgent_item;       // One of the items for another worker is not an APPLIED.
     bool has_large_item;        // One of the items for another worker is large enough for a block.
     struct carrier_link *link;  // Always empty if the node is our own.
     uint64_t heard_at;          // When a session that uses it last got an item.

@@ -147,6 +147,9 @@ struct queue_session {
     bool is_paused;
     bool is_pause_dirty;          // is_paused was not sent.
     bool has_modified;            // Its control commands may be large, so they are charged too.
+    bool is_publish_unawaited;    // queue_quiet.c: its last one. The next two belong there too.
+    bool has_awaited_control;     // Among the pending ones, there may be more than plain settles.
+    bool is_counted_awaited;      // In the service's awaited_sessions.
     bool needs_query;             // Applied but the answer is missing: attach again.
     uint32_t attach;
     uint32_t silences;            // queue_silence.c
@@ -313,6 +316,10 @@ uint64_t queue_spares_next(const struct queue_service *q);
 
 // queue_counts.c: whether the session's leader is known to take what FEATURE_REQUESTS_AHEAD adds.
 bool queue_session_may_ask_ahead(const struct queue_session *s);
+
+// queue_quiet.c
+void queue_quiet_update(struct queue_session *s);  // After a change of its pending commands, or of who waits for them.
+void queue_quiet_forget(struct queue_session *s);
 
 // queue_probe.c
 bool queue_probe_ask(struct queue_session *s, struct queue_query *y);  // False: the query is to go through the log.
@@ -607,6 +614,7 @@ struct queue_service {
     struct queue_service_config config;  // Its budget is never NULL.
     struct budget own_budget;            // If none was given.
     struct queue_lanes lanes;
+    uint32_t awaited_sessions;  // queue_quiet.c
     struct host_watcher watcher;
     struct map sessions;     // counter -> struct queue_session.
     struct map links;        // group -> struct queue_link.

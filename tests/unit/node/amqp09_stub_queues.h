@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The queues of amqp09_stub.h, and what a test makes them do.
 #pragma once
+#include "node/queue/queue_quiet.h"
 #include "node/queue/queue_slow.h"
 #include "tests/unit/node/amqp09_stub.h"
 
@@ -104,6 +105,11 @@ size_t queue_publish_room(size_t exchange_len, size_t key_len, size_t properties
 {
     return 100 + exchange_len + key_len + properties_len;
 }
+void queue_session_note_unawaited(struct queue_session *s)
+{
+    (void)s;
+}
+
 uint64_t queue_session_publish(struct queue_session *s, const struct queue_publish *p)
 {
     assert(!s->is_closed);
