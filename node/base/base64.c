@@ -15,8 +15,8 @@ void base64_encode(struct span bytes, struct buf *out)
     out->len += base64_write(bytes, (char *)out->ptr + out->len);
 }
 
-// EVP_DecodeBlock is three times as fast, but knows neither padding nor whitespace. If only the last group can
-// have those, this decodes the others. Returns the rest.
+// EVP_DecodeBlock is three times as fast, but knows neither padding nor whitespace. If only the last group
+// can have those, this decodes the others. Returns the rest.
 static struct span decode_plain_start(struct span text, struct buf *out)
 {
     const size_t groups = (text.len - 1) / 4;

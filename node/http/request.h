@@ -46,7 +46,7 @@ struct http_request {
     json_t *params, *json, *kept, *sampled;
     void (*next)(struct http_request *r);
     uint32_t asked_count;  // Operations that run at once. The request must not be answered before they are.
-    struct fetch *fetch;  // An outbound request for which it waits. It is cancelled when the node stops.
+    struct fetch *fetch;   // An outbound request for which it waits. It is cancelled when the node stops.
 
     enum http_stage stage;
     bool is_suspended;

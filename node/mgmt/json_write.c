@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Values as text (json.h). It is the text that json_dumps gives, but for reals with fewer digits. That function
-// takes several times as long, since it looks for cycles and formats each number and character by itself.
+// Values as text (json.h). It is the text that json_dumps gives, but for reals with fewer digits. That
+// function takes several times as long, since it looks for cycles and formats each number and character by
+// itself.
 #include "node/mgmt/json.h"
 #include "node/mgmt/json_literal.h"
 #include <math.h>

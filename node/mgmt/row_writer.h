@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A listing's row as the text of an object of the HTTP API. Making the object first would cost most of a large
-// listing's time. Any thread.
+// A listing's row as the text of an object of the HTTP API. Making the object first would cost most of a
+// large listing's time. Any thread.
 #pragma once
 #include "node/base/buf.h"
 #include <jansson.h>

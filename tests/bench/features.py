@@ -120,8 +120,8 @@ def listings(count: int) -> Iterator[Feature]:
 def changes(count: int) -> Iterator[Feature]:
     among, file = f"{count:,} queues", scratch("definitions.json")
     file.write_text(json.dumps(definitions(count)))
-    declare, delete = Request("PUT", "queues/%2F/new", queue_of("classic")), Request("DELETE", "queues/%2F/new")
-    yield Feature("Delete a queue", among, delete, "delete_queue new", before=declare)
+    yield Feature("Delete a queue", among, Request("DELETE", "queues/%2F/new"), "delete_queue new",
+                  before=Request("PUT", "queues/%2F/new", queue_of("classic")))
     yield Feature("Export definitions", among, get("definitions"),
                   f"export_definitions {scratch('exported.json')}")
     yield Feature("Import definitions", f"{among} that exist",
@@ -160,15 +160,16 @@ def of_warren(count: int) -> Iterator[Feature]:
         return Feature(*args, **more, in_rabbitmq_api=False, in_rabbitmqctl=False)
 
     among, waiting, queue = f"{count:,} queues", f"{count:,} messages of 1 kB", "queues/%2F/waiting"
-    yield feature("Browse", waiting, get(f"{queue}/messages?limit={count}"), f"browse waiting --limit {count}")
+    yield feature("Browse", waiting, get(f"{queue}/messages?limit={count}"),
+                  f"browse waiting --limit {count}")
     yield feature("Tail", waiting, get(f"{queue}/tail?limit={count}"),
                   f"tail waiting --no-follow --limit {count}")
     yield feature("Search a vhost", among, get("messages/%2F?message_id=none"),
                   "find_messages --message-id none")
+    back = Request("POST", "queues/%2F/moved/messages/move", {"target": "waiting", "all": True})
     yield feature("Move messages", waiting,
                   Request("POST", f"{queue}/messages/move", {"target": "moved", "all": True}),
-                  "move_messages waiting moved --all",
-                  before=Request("POST", "queues/%2F/moved/messages/move", {"target": "waiting", "all": True}))
+                  "move_messages waiting moved --all", before=back)
     yield feature("Doctor", among, get("health/findings"), "doctor")
     yield feature("Top", among, command="top --once")
     yield feature("Back up", among, command="backup -", is_over_url=False)

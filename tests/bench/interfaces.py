@@ -108,8 +108,8 @@ def time_feature(node: Node, feature: Feature, interface: str) -> float:
     before = Client(node).prepare(feature.before) if feature.before else lambda: None
     if interface == HTTP:
         return median_ms(Client(node).prepare(feature.http), before, 3)
-    # rabbitmqctl takes most of a second to start.
-    return median_ms(command_of(node, interface, feature.words), before, 3 if isinstance(node, Cluster) else 1)
+    runs_min = 3 if isinstance(node, Cluster) else 1  # rabbitmqctl takes most of a second to start.
+    return median_ms(command_of(node, interface, feature.words), before, runs_min)
 
 
 def time_features(ours: Cluster, theirs: RabbitMQ | None, chosen: list[Feature]) -> Iterator[Timing]:
@@ -171,7 +171,8 @@ def worst(timings: list[Timing]) -> list[Timing]:
 
 
 def table(timings: list[Timing]) -> str:
-    head = ["| Feature | Worst variant | Interface | Warren | RabbitMQ | Ratio |", "|---|---|---|--:|--:|--:|"]
+    head = ["| Feature | Worst variant | Interface | Warren | RabbitMQ | Ratio |",
+            "|---|---|---|--:|--:|--:|"]
     return "\n".join(head + [f"| {' | '.join(timing.cells())} |" for timing in worst(timings)])
 
 

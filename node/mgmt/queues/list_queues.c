@@ -38,8 +38,8 @@ struct queue_list {
     struct growth growth;
     struct row_writer writer;  // It has columns only if the rows are wanted as text.
     struct buf text;           // Of one such row.
-    size_t next, end;  // The part of the page that has no rows yet.
-    size_t at;         // The next item of a pass before that.
+    size_t next, end;          // The part of the page that has no rows yet.
+    size_t at;                 // The next item of a pass before that.
 };
 
 static size_t items_count(const struct queue_list *l)

@@ -9,13 +9,42 @@
 #define PADDING "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 
 // Pieces of a string in JSON text, valid or not.
-static const char *const PIECES[] = {
-    "",         "a",        "\\\"",           "\\\\",           "\\/",          "\\b\\f\\n\\r\\t",
-    "\\u0000",  "\\u001f",  "\\u007F\\u0080", "\\u07ff\\u0800", "\\uFFFF",      "\\ud83d\\uDE00",
-    "\\ud83d",  "\\ude00",  "\\ud83d\\u0041", "\\udbff\\udfff", "\\u12",        "\\u12g4",
-    "\\x",      "\\",       "\"",             "\":\"",          "\",\"",        "\n",
-    "\x1f",     "\x7f",     "\xc3\xa9",       "\xc3",           "\xc0\x80",     "\xed\xa0\x80",
-    "\xf0\x9f\x98\x80", "\xf4\x90\x80\x80", "\xff", "\xa2\xdc", "\\u00001",     PADDING};
+static const char *const PIECES[] = {"",
+                                     "a",
+                                     "\\\"",
+                                     "\\\\",
+                                     "\\/",
+                                     "\\b\\f\\n\\r\\t",
+                                     "\\u0000",
+                                     "\\u001f",
+                                     "\\u007F\\u0080",
+                                     "\\u07ff\\u0800",
+                                     "\\uFFFF",
+                                     "\\ud83d\\uDE00",
+                                     "\\ud83d",
+                                     "\\ude00",
+                                     "\\ud83d\\u0041",
+                                     "\\udbff\\udfff",
+                                     "\\u12",
+                                     "\\u12g4",
+                                     "\\x",
+                                     "\\",
+                                     "\"",
+                                     "\":\"",
+                                     "\",\"",
+                                     "\n",
+                                     "\x1f",
+                                     "\x7f",
+                                     "\xc3\xa9",
+                                     "\xc3",
+                                     "\xc0\x80",
+                                     "\xed\xa0\x80",
+                                     "\xf0\x9f\x98\x80",
+                                     "\xf4\x90\x80\x80",
+                                     "\xff",
+                                     "\xa2\xdc",
+                                     "\\u00001",
+                                     PADDING};
 enum { PIECES_COUNT = sizeof(PIECES) / sizeof(PIECES[0]) };
 
 static void check_written(const json_t *value)
@@ -70,8 +99,8 @@ START_TEST(every_pair_of_pieces_is_read_and_written_as_jansson_does)
         for (int i = 0; i < PIECES_COUNT * PIECES_COUNT; i++) {
             for (int padding = 0; padding <= 64; padding += 57 + i % 8) {
                 text.len = 0;
-                buf_printf(&text, "%s%s%.*s%s%s", places[place][0], PIECES[i / PIECES_COUNT], padding, PADDING,
-                           PIECES[i % PIECES_COUNT], places[place][1]);
+                buf_printf(&text, "%s%s%.*s%s%s", places[place][0], PIECES[i / PIECES_COUNT], padding,
+                           PADDING, PIECES[i % PIECES_COUNT], places[place][1]);
                 check_parsed(buf_span(&text), i % 3 == 0 ? JSON_REJECT_DUPLICATES : JSON_DECODE_ANY);
             }
         }
@@ -82,7 +111,8 @@ END_TEST
 
 START_TEST(every_prefix_and_every_changed_byte_is_read_as_jansson_does)
 {
-    char text[] = "{\"a\": [-9223372036854775808, true, null, \"" PADDING "\\n\\ud83d\\ude00\"], \"b\": \"\\u0000\"}";
+    char text[] =
+        "{\"a\": [-9223372036854775808, true, null, \"" PADDING "\\n\\ud83d\\ude00\"], \"b\": \"\\u0000\"}";
     const size_t len = strlen(text);
     for (size_t at = 0; at < len; at++) {
         check_parsed(span_of(text, at), 0);
@@ -113,8 +143,8 @@ END_TEST
 
 START_TEST(a_real_has_the_fewest_digits_that_name_it)
 {
-    json_t *reals = json_pack("[f, f, f, f, f, f, f, f, f]", 0.0, -0.0, 0.1, -2.5, 1234.6, 0.25, 0.1 + 0.2,
-                              1e15, 1e300);
+    json_t *reals =
+        json_pack("[f, f, f, f, f, f, f, f, f]", 0.0, -0.0, 0.1, -2.5, 1234.6, 0.25, 0.1 + 0.2, 1e15, 1e300);
     struct buf text = {0};
     json_append(&text, reals);
     buf_u8(&text, '\0');

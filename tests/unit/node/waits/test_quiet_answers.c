@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
-// The outcome of a call's request wakes no worker (node/queue/queue_quiet.h). A client that later begins to wait
-// for it must still get it as soon as one that is no caller.
+// The outcome of a call's request wakes no worker (node/queue/queue_quiet.h). A client that later begins to
+// wait for it must still get it as soon as one that is no caller.
 #include "tests/unit/node/waits/wait_table.h"
 
 // The two clients and their queues lie on different workers, which adds wake-ups to each request of a step. A
@@ -12,9 +12,9 @@ static bool is_caller;
 
 static void consume(struct trial *t, const char *queue, const char *tag)
 {
-    amqp_send_basic_consume(
-        &t->peer->out, CHANNEL,
-        &(struct amqp_basic_consume){.queue = span_str(queue), .consumer_tag = span_str(tag), .no_ack = true});
+    amqp_send_basic_consume(&t->peer->out, CHANNEL,
+                            &(struct amqp_basic_consume){
+                                .queue = span_str(queue), .consumer_tag = span_str(tag), .no_ack = true});
     amqp09_await(t->peer, AMQP_BASIC_CONSUME_OK_ID, 0);
 }
 
@@ -56,7 +56,8 @@ static void request_and_cancel(struct trial *t)
 {
     consume(t, t->queue, "c");
     send_request(t);
-    amqp_send_basic_cancel(&t->peer->out, CHANNEL, &(struct amqp_basic_cancel){.consumer_tag = span_str("c")});
+    amqp_send_basic_cancel(&t->peer->out, CHANNEL,
+                           &(struct amqp_basic_cancel){.consumer_tag = span_str("c")});
     amqp09_await(t->peer, AMQP_BASIC_CANCEL_OK_ID, 0);
 }
 
@@ -76,7 +77,8 @@ START_TEST(a_caller_waits_no_longer_than_another_client)
         const struct waits other = measure_cell(&ROWS[_i], kind, admin);
         is_caller = true;
         const struct waits caller = measure_cell(&ROWS[_i], kind, admin);
-        ck_assert_msg(caller.commits == other.commits && caller.wake_ups <= other.wake_ups + PLACEMENT_WAKE_UPS,
+        ck_assert_msg(caller.commits == other.commits &&
+                          caller.wake_ups <= other.wake_ups + PLACEMENT_WAKE_UPS,
                       "%s, %s: {%u, %u} against {%u, %u}", ROWS[_i].name, KIND_NAMES[kind], caller.commits,
                       caller.wake_ups, other.commits, other.wake_ups);
     }
@@ -88,6 +90,7 @@ int main(void)
 {
     TCase *tests = tcase_create("quiet");
     tcase_set_timeout(tests, 120);
-    tcase_add_loop_test(tests, a_caller_waits_no_longer_than_another_client, 0, sizeof(ROWS) / sizeof(ROWS[0]));
+    tcase_add_loop_test(tests, a_caller_waits_no_longer_than_another_client, 0,
+                        sizeof(ROWS) / sizeof(ROWS[0]));
     return suite_run("quiet answers", tests);
 }
