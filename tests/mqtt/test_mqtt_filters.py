@@ -98,6 +98,20 @@ def test_thirty_filters_take_at_most_four_syncs(single, session):
         assert {what: count for what, count in syncs.items() if count > 4} == {}
 
 
+def test_thirty_shared_subscriptions_are_joined_together(single):
+    names = [f"$share/many/joined/{n}" for n in range(30)]
+    with connect(single, "first", **LASTING) as first, connect(single, "second") as second:
+        def joining(client):
+            assert subscribe(client, [(name, 1) for name in names + names[:1]]) == [1] * 31
+
+        assert syncs_of(single, lambda: joining(first)) < len(names)
+        assert syncs_of(single, lambda: joining(second)) < len(names) / 2
+        assert unsubscribe(first, names) == [0] * 30
+        for number in range(30):
+            assert first.publish(f"joined/{number}") == 0
+            assert second.receive().topic == f"joined/{number}"
+
+
 def test_each_filter_has_its_own_reason_code_and_retained_messages(cluster):
     api = Api(cluster)
     api.put("users/narrow", {"password": "secret", "tags": ""})

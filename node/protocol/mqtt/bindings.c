@@ -27,37 +27,42 @@ const struct broker_queue *mqtt_session_queue(struct broker_vhost *v, struct spa
 // ---- declaring ----
 
 // The members of a shared subscription are on any nodes, so by default its queue depends on none of them.
-static const char *durable_type(const struct mqtt_client *c)
+static const char *durable_type(const struct mqtt_client *c, const struct mqtt_terms *t)
 {
     if (c->service->settings.durable_queue_type) {
         return c->service->settings.durable_queue_type;
     }
-    const bool is_quorum = mqtt_filter_is_shared(c->request->terms.filter) ||
-                           broker_default_engine_waits(c->service->shared->broker);
+    const bool is_quorum =
+        mqtt_filter_is_shared(t->filter) || broker_default_engine_waits(c->service->shared->broker);
     return queue_type_name(is_quorum ? broker_replicated_type() : queue_type_fallback());
 }
 
-void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
+void mqtt_start_declaring(struct mqtt_client *c, const struct mqtt_terms *t, struct topology_call *call,
+                          topology_done_fn *done)
 {
-    const struct mqtt_terms *t = &c->request->terms;
     const bool is_durable = c->is_lasting || mqtt_filter_is_shared(t->filter);
     const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
     const bool is_implied = !c->service->settings.durable_queue_type;
     struct buf arguments = {0};
     if (is_durable) {
-        table_put_text(&arguments, "x-queue-type", durable_type(c));
+        table_put_text(&arguments, "x-queue-type", durable_type(c, t));
         mqtt_put_queue_expiry(c->service, &arguments);
     }
-    mqtt_wait(c, step);
-    c->request->call.redeclares_by_itself = true;
-    topology_queue_declare(&c->request->call, &c->session,
+    call->redeclares_by_itself = true;
+    topology_queue_declare(call, &c->session,
                            (struct broker_queue_declare){.name = span_str(name.text),
                                                          .is_durable = is_durable,
                                                          .is_exclusive = !is_durable,
                                                          .is_type_implied = is_implied,
                                                          .arguments = buf_span(&arguments)},
-                           mqtt_topology_done);
+                           done);
     buf_deinit(&arguments);
+}
+
+void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    mqtt_wait(c, step);
+    mqtt_start_declaring(c, &c->request->terms, &c->request->call, mqtt_topology_done);
 }
 
 // ---- the arguments of a binding ----

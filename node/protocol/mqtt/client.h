@@ -22,6 +22,7 @@
 #include "node/protocol/mqtt/sessions/session_state.h"
 #include "node/protocol/mqtt/sessions/takeover.h"
 #include "node/protocol/mqtt/shared/handover.h"
+#include "node/protocol/mqtt/shared/joins.h"
 #include "node/protocol/mqtt/shared/member_fence.h"
 #include "node/protocol/mqtt/shared/refusal.h"
 #include "node/protocol/mqtt/steps.h"
@@ -34,6 +35,7 @@
 #include <stdlib.h>
 
 enum { MQTT_SUBSCRIPTIONS_PER_TURN = 200 };  // That a client checks or restores when it connects.
+enum { MQTT_JOIN_ATTEMPTS_MAX = 8 };         // At a shared subscription whose queue is deleted meanwhile.
 
 // state.c has the allowed moves. Every state before MQTT_CLOSED may also move to that.
 enum mqtt_state {
@@ -118,7 +120,7 @@ struct mqtt_request {
 
     // SUBSCRIBE and UNSUBSCRIBE
     struct reader filters;
-    struct mqtt_subscription *joining;  // A shared subscription that is not granted yet.
+    struct mqtt_joins joins;
     struct mqtt_filter_batch batch;
     bool is_getting_queue;  // A direct subscription is being bound.
     struct buf reasons;
@@ -203,6 +205,10 @@ void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p);
 // ---- subscribe.c ----
 
 void mqtt_handle_filters(struct mqtt_client *c);  // The request is a SUBSCRIBE or an UNSUBSCRIBE.
+// Replaces the reason code that a filter has been given in advance.
+void mqtt_request_refuse(struct mqtt_client *c, size_t reason_at, uint8_t reason);
+void mqtt_request_charge(
+    struct mqtt_client *c);  // Call it when its batch or its joins have changed in number.
 // Whether the client may have the subscription and, unless it is direct, its binding.
 bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms *t, bool is_direct);
 // Makes sure that the client consumes from the subscription's queue. Returns false if it cannot.
@@ -226,6 +232,9 @@ const struct broker_queue *mqtt_session_queue(struct broker_vhost *v, struct spa
 // These work on the request's terms, and then run the step. The vhost must exist.
 void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step);
+// The functions named mqtt_start_* run no step, and answer as those of topology.h do.
+void mqtt_start_declaring(struct mqtt_client *c, const struct mqtt_terms *t, struct topology_call *call,
+                          topology_done_fn *done);
 // Asks the broker for the binding. With `is_move`, a stale one is removed in the same command. Returns false,
 // and starts nothing, if the session has been taken over.
 MUST_USE bool mqtt_start_binding(struct mqtt_client *c, const struct mqtt_terms *t, bool is_move,

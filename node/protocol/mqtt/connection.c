@@ -83,6 +83,7 @@ void mqtt_request_free(struct mqtt_client *c)
         buf_deinit(&r->vhost);
         buf_deinit(&r->reasons);
         mqtt_batch_deinit(&r->batch);
+        mqtt_joins_deinit(&r->joins);
         free(r);
         c->request = NULL;
     }

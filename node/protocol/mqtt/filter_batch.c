@@ -16,7 +16,6 @@ enum {
     MEMBERS_MAX = 128,
     // Each member searches the session's bindings and subscriptions. This bounds the product of both counts.
     COMPARISONS_MAX = 32768,
-    MEMBER_BYTES = 2048,  // With its request to the broker.
 };
 
 struct batch_member {
@@ -92,11 +91,6 @@ bool mqtt_batch_takes(struct mqtt_client *c, const struct mqtt_filter_change *ch
     return true;
 }
 
-static void charge(struct mqtt_client *c)
-{
-    connection_keep_input(&c->conn, c->request->bytes.len + (uint64_t)batch_of(c)->count * MEMBER_BYTES);
-}
-
 void mqtt_batch_add(struct mqtt_client *c, const struct mqtt_filter_change *change)
 {
     struct mqtt_filter_batch *batch = batch_of(c);
@@ -119,7 +113,7 @@ void mqtt_batch_add(struct mqtt_client *c, const struct mqtt_filter_change *chan
     batch->last = m;
     batch->count++;
     batch->way = change->way == MQTT_BY_SHARED_QUEUE ? batch->way : change->way;
-    charge(c);
+    mqtt_request_charge(c);
 }
 
 void mqtt_batch_deinit(struct mqtt_filter_batch *batch)
@@ -136,9 +130,7 @@ void mqtt_batch_deinit(struct mqtt_filter_batch *batch)
 
 static void refuse(struct batch_member *m, uint8_t reason)
 {
-    struct mqtt_request *r = m->client->request;
-    r->reasons.ptr[m->reason_at] = reason;
-    r->is_unauthorized |= reason == MQTT_NOT_AUTHORIZED;
+    mqtt_request_refuse(m->client, m->reason_at, reason);
     m->stage = IS_DONE;
 }
 
@@ -178,7 +170,7 @@ static void finish(struct mqtt_client *c)
 {
     mqtt_step_fn *step = batch_of(c)->then;
     mqtt_batch_deinit(batch_of(c));
-    charge(c);
+    mqtt_request_charge(c);
     c->request->is_getting_queue = false;
     mqtt_backlogs_close_then(c, step);
 }

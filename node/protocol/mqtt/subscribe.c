@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// SUBSCRIBE and UNSUBSCRIBE. Their filters are checked one after the other, and filter_batch.c makes the
-// changes of several at once. SUBACK is sent once the session is stored and every node routes to the new
-// subscriptions.
+// SUBSCRIBE and UNSUBSCRIBE. Their filters are checked one after the other, and filter_batch.c and
+// shared/joins.c make the changes of several at once. SUBACK is sent once the session is stored and every
+// node routes to the new subscriptions.
 #include "node/broker/policies/policies.h"
 #include "node/protocol/mqtt/outbox/outbox.h"
 #include "node/protocol/mqtt/sessions/lifetime.h"
 
-enum { JOIN_ATTEMPTS_MAX = 8 };
+enum {
+    FILTER_MEMORY_BYTES = 2048
+};  // Of one that waits in a batch or a join, with its request to the broker.
 // Of all filters in a session's record. The rest of it is for its will and its packet ids.
 enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2, STORED_FILTERS_MAX = 16384 };
 
@@ -18,8 +20,9 @@ static bool is_stored(const struct mqtt_client *c, struct span filter)
 static bool can_store(const struct mqtt_client *c, struct span filter)
 {
     const struct mqtt_filter_batch *batch = &c->request->batch;
-    size_t bytes = filter.len + (c->is_lasting ? batch->new_bytes : 0);
-    size_t count = 1 + (c->is_lasting ? batch->new_count : 0);
+    const struct mqtt_joins *joins = &c->request->joins;
+    size_t bytes = filter.len + joins->filter_bytes + (c->is_lasting ? batch->new_bytes : 0);
+    size_t count = 1 + joins->count + (c->is_lasting ? batch->new_count : 0);
     mqtt_subscriptions_each(sub, &c->subscriptions)
     {
         const struct span other = sub->terms.filter;
@@ -33,7 +36,8 @@ static bool can_store(const struct mqtt_client *c, struct span filter)
 // A client may always have one subscription.
 static bool has_room(const struct mqtt_client *c, struct span filter)
 {
-    const uint32_t count = mqtt_subscriptions_count(&c->subscriptions) + c->request->batch.new_count;
+    const struct mqtt_request *r = c->request;
+    const uint32_t count = mqtt_subscriptions_count(&c->subscriptions) + r->batch.new_count + r->joins.count;
     return count < c->service->settings.subscriptions_max &&
            (!is_stored(c, filter) || can_store(c, filter)) &&
            (count == 0 || !budget_is_spent(c->service->shared->budget, BUDGET_MQTT));
@@ -86,6 +90,19 @@ static void answer_filter(struct mqtt_client *c, uint8_t reason)
     mqtt_then(c, next_filter);
 }
 
+void mqtt_request_refuse(struct mqtt_client *c, size_t reason_at, uint8_t reason)
+{
+    c->request->reasons.ptr[reason_at] = reason;
+    c->request->is_unauthorized |= reason == MQTT_NOT_AUTHORIZED;
+}
+
+void mqtt_request_charge(struct mqtt_client *c)
+{
+    const struct mqtt_request *r = c->request;
+    connection_keep_input(&c->conn,
+                          r->bytes.len + (uint64_t)(r->batch.count + r->joins.count) * FILTER_MEMORY_BYTES);
+}
+
 static void add_to_batch(struct mqtt_client *c, const struct mqtt_filter_change *change)
 {
     mqtt_batch_add(c, change);
@@ -115,82 +132,7 @@ static void answer_failure(struct mqtt_client *c)
     answer_filter(c, mqtt_steps_were_denied(&c->steps) ? MQTT_NOT_AUTHORIZED : MQTT_FAILED);
 }
 
-static void grant_shared(struct mqtt_client *c, struct mqtt_subscription *sub)
-{
-    const struct mqtt_terms *t = &c->request->terms;
-    sub->terms = (struct mqtt_terms){sub->terms.filter, t->id, t->options, t->flags};
-    answer_filter(c, t->options & MQTT_OPTION_QOS);
-}
-
-// ---- joining a shared subscription: shared.c explains the order of the steps ----
-
-// If the queue's last member has just left and taken the queue with it, another one is declared.
-static void give_up_joining(struct mqtt_client *c, bool is_queue_gone)
-{
-    struct mqtt_request *r = c->request;
-    if (r->joining->source) {
-        mqtt_source_end(r->joining->source, QUEUE_END_REVOKED, true);
-    }
-    mqtt_subscription_free(r->joining);
-    r->joining = NULL;
-    if (is_queue_gone && ++r->attempts < JOIN_ATTEMPTS_MAX) {
-        mqtt_barrier_then(c, subscribe);
-    } else {
-        answer_filter(c, MQTT_FAILED);
-    }
-}
-
-// Returns false if it has given up.
-static bool is_still_joining(struct mqtt_client *c, enum rc rc)
-{
-    const struct subscription *consumer = &c->request->joining->source->consumer;
-    const struct broker_queue *q = mqtt_queue_of(c, &c->request->terms);
-    const bool is_queue_gone = consumer->is_lost || !q || q->target->group != consumer->group;
-    const bool has_failed = is_queue_gone || rc != RC_OK;
-    if (has_failed) {
-        give_up_joining(c, is_queue_gone || rc == RC_NOT_FOUND);
-    }
-    return !has_failed;
-}
-
-static void join_after_binding(struct mqtt_client *c)
-{
-    if (is_still_joining(c, mqtt_steps_result(&c->steps))) {
-        struct mqtt_subscription *sub = c->request->joining;
-        c->request->joining = NULL;
-        mqtt_session_needs_record(c);
-        grant_shared(c, sub);
-    }
-}
-
-static void join_after_writing(struct mqtt_client *c)
-{
-    if (is_still_joining(c, mqtt_steps_result(&c->steps))) {
-        mqtt_bind(c, join_after_binding);
-    }
-}
-
-static void join_after_starting(struct mqtt_client *c)
-{
-    if (is_still_joining(c, RC_OK)) {
-        mqtt_wait(c, join_after_writing);
-        mqtt_store_join(c->service, c->session.vhost_name, c->request->terms.filter, mqtt_meta_done, c);
-    }
-}
-
-static void join(struct mqtt_client *c)
-{
-    if (!is_allowed(c, join)) {
-        return;
-    }
-    struct mqtt_request *r = c->request;
-    r->joining = mqtt_subscription_add(c, &r->terms);
-    if (mqtt_subscription_consume(r->joining)) {
-        mqtt_block(c, join_after_starting);
-    } else {
-        give_up_joining(c, !mqtt_queue_of(c, &r->terms));
-    }
-}
+// ---- a shared subscription that the client has already ----
 
 static void renew_membership(struct mqtt_client *c)
 {
@@ -200,7 +142,8 @@ static void renew_membership(struct mqtt_client *c)
     const struct mqtt_terms *t = &c->request->terms;
     struct mqtt_subscription *sub = mqtt_subscription_find(c, t->filter);
     if (consume(c, sub, t)) {
-        grant_shared(c, sub);
+        sub->terms = (struct mqtt_terms){sub->terms.filter, t->id, t->options, t->flags};
+        answer_filter(c, t->options & MQTT_OPTION_QOS);
     } else {
         answer_filter(c, MQTT_FAILED);
     }
@@ -268,10 +211,8 @@ static void use_queue(struct mqtt_client *c)
     struct mqtt_subscription *known = mqtt_subscription_find(c, filter);
     if (!mqtt_filter_is_shared(filter)) {
         use_own_queue(c, known);
-    } else if (known) {
-        mqtt_bind(c, renew_after_binding);
     } else {
-        join(c);
+        mqtt_bind(c, renew_after_binding);
     }
 }
 
@@ -280,7 +221,7 @@ static void after_extending(struct mqtt_client *c)
     const enum rc rc = mqtt_steps_result(&c->steps);
     if (rc == RC_OK && session_vhost(&c->session)) {
         use_queue(c);
-    } else if (rc == RC_NOT_FOUND && ++c->request->attempts < JOIN_ATTEMPTS_MAX) {
+    } else if (rc == RC_NOT_FOUND && ++c->request->attempts < MQTT_JOIN_ATTEMPTS_MAX) {
         mqtt_barrier_then(c, subscribe);  // The last member of a shared subscription has just left.
     } else {
         answer_failure(c);
@@ -294,7 +235,6 @@ static void use_existing_queue(struct mqtt_client *c, const struct broker_queue 
     }
 }
 
-// A declaration also fails if another member has just made the shared queue with other arguments.
 static void after_declaring(struct mqtt_client *c)
 {
     const struct broker_queue *q = mqtt_queue_of(c, &c->request->terms);
@@ -330,8 +270,11 @@ static void subscribe(struct mqtt_client *c)
         sub ? sub->node != NULL : !x || !broker_policy_federates(broker_exchange_policy(x));
     const bool is_direct = may_be_direct && !c->is_lasting && mqtt_queue_qos(t) == 0;
     const struct mqtt_filter_change change = change_for(t, sub, is_direct);
-    if (!mqtt_filter_is_shared(t->filter) && !mqtt_batch_takes(c, &change)) {
+    const bool is_shared = mqtt_filter_is_shared(t->filter);
+    if (!is_shared && !mqtt_batch_takes(c, &change)) {
         mqtt_batch_apply(c, subscribe);
+    } else if (is_shared && !mqtt_joins_take(c, t->filter)) {
+        mqtt_joins_make(c, subscribe);
     } else if (!mqtt_may_subscribe(c->service, v, mqtt_caller(c), t) ||
                (!is_direct && !mqtt_choose_key(c->service, v, mqtt_caller(c), t))) {
         refuse_or_wait(c, subscribe);
@@ -341,6 +284,9 @@ static void subscribe(struct mqtt_client *c)
         answer_filter(c, MQTT_NOT_ACCEPTED);
     } else if (is_direct) {
         begin_change(c, sub, true);
+    } else if (is_shared && !sub) {
+        mqtt_joins_add(c, t);
+        mqtt_then(c, next_filter);
     } else if (mqtt_queue_of(c, t)) {
         use_existing_queue(c, mqtt_queue_of(c, t));
     } else {
@@ -437,6 +383,8 @@ static void next_filter(struct mqtt_client *c)
     r->attempts = 0;
     if (reader_left(&r->filters) == 0 && r->batch.count > 0) {
         mqtt_batch_apply(c, next_filter);
+    } else if (reader_left(&r->filters) == 0 && r->joins.count > 0) {
+        mqtt_joins_make(c, next_filter);
     } else if (!mqtt_filter_next(&r->filters, &r->terms.filter, is_subscribe ? &r->terms.options : NULL)) {
         mqtt_session_save_then(c, after_saving);
     } else if (!session_vhost(&c->session)) {

@@ -14,6 +14,7 @@ struct mqtt_subscription {
         MQTT_BINDING_IS_INHERITED,  // resume.c has yet to look at it.
         MQTT_BINDING_IS_LOST,       // The same, and its queue was gone.
     } binding;
+    bool is_joining;                        // It is shared, and not granted yet (shared/joins.c).
     struct mqtt_subscription *same_filter;  // In the tree of its client.
     struct mqtt_scans *scans;               // See retained_send.c.
     struct topic_node *node;                // Set if the subscription is direct.

@@ -138,8 +138,7 @@ static bool on_takes(struct subscription *consumer, uint64_t bytes)
 
 static bool is_joining(const struct mqtt_source *source)
 {
-    const struct mqtt_request *r = source->client->request;
-    return r && r->joining && r->joining == source->shared;
+    return source->shared && source->shared->is_joining;
 }
 
 static void on_started(struct subscription *consumer)

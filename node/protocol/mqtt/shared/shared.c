@@ -3,7 +3,7 @@
 //
 // A member is a consumer of the queue, or a stored session that has the filter. Both take time to look for,
 // and a client may join meanwhile. So a client that joins first becomes a consumer and then writes the
-// queue's record of joins (subscribe.c). This file reads that record before it looks, and deletes the queue
+// queue's record of joins (joins.c). This file reads that record before it looks, and deletes the queue
 // only on the condition that the record is unchanged. If the deletion wins, the client starts again before
 // its SUBACK.
 //
