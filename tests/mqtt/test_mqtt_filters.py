@@ -10,6 +10,7 @@ import pytest
 from http_api import Api
 from metrics import Scrape
 from mqtt_raw import SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, Mqtt, text
+from waiting import wait_until
 from warren import AS_SHIPPED, Cluster
 
 LASTING = {"clean": False, "session_expiry": 600}
@@ -89,6 +90,11 @@ def test_thirty_filters_take_at_most_four_syncs(single, session):
         def unsubscribing():
             assert unsubscribe(client, names) == [0] * 30
 
+        # The commits with which a new queue starts go on beside the request, and would be counted.
+        assert client.subscribe("first", 1) == 1
+        queue = f"queues/%2F/mqtt-subscription-{client_id}qos1"
+        wait_until(lambda: Api(single).get(queue).get("consumers") == 1, "the session to consume")
+        assert client.unsubscribe("first") == [0]
         syncs = {"new": syncs_of(single, subscribing(1)),
                  "again": syncs_of(single, subscribing(1)),
                  "with other options": syncs_of(single, subscribing(2, subscription_id=7))}

@@ -123,6 +123,7 @@ struct mqtt_request {
     struct mqtt_joins joins;
     struct mqtt_filter_batch batch;
     bool is_getting_queue;  // A direct subscription is being bound.
+    bool is_saved;          // The latest batch has stored the session with all its changes.
     struct buf reasons;
     bool is_unauthorized;
     bool has_direct;  // A direct subscription is made or ended. The other workers learn of that first.

@@ -183,6 +183,7 @@ static void unbind(struct mqtt_client *c)
         if (m->change.left) {
             mqtt_source_end(m->change.left, QUEUE_END_CANCELLED, true);
             m->change.left = NULL;
+            c->request->is_saved = false;
         }
         if (m->stage == NEEDS_UNBINDING && mqtt_start_unbinding(c, &m->change.terms, &m->call, on_answer)) {
             batch->unanswered++;
@@ -201,6 +202,7 @@ static void save_and_unbind(struct mqtt_client *c)
 {
     for (const struct batch_member *m = batch_of(c)->first; m; m = m->next) {
         if (m->change.left || (m->stage == NEEDS_UNBINDING && mqtt_has_stale_binding(c, &m->change.terms))) {
+            c->request->is_saved = c->request->open_ways == 0;  // A backlog still has to get its end.
             mqtt_session_save_then(c, unbind);
             return;
         }
@@ -278,6 +280,7 @@ void mqtt_batch_apply(struct mqtt_client *c, mqtt_step_fn *step)
 {
     struct mqtt_filter_batch *batch = batch_of(c);
     assert(batch->count > 0);
+    c->request->is_saved = false;
     batch->then = step;
     batch->granting = batch->first;
     if (c->request->open_ways != 0 && c->request->packet.type == MQTT_SUBSCRIBE) {

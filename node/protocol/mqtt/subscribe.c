@@ -376,13 +376,22 @@ static void after_saving(struct mqtt_client *c)
     mqtt_session_show_then(c, announce);
 }
 
+static void after_last_batch(struct mqtt_client *c)
+{
+    if (c->request->is_saved && c->request->joins.count == 0) {
+        after_saving(c);
+    } else {
+        next_filter(c);
+    }
+}
+
 static void next_filter(struct mqtt_client *c)
 {
     struct mqtt_request *r = c->request;
     const bool is_subscribe = r->packet.type == MQTT_SUBSCRIBE;
     r->attempts = 0;
     if (reader_left(&r->filters) == 0 && r->batch.count > 0) {
-        mqtt_batch_apply(c, next_filter);
+        mqtt_batch_apply(c, after_last_batch);
     } else if (reader_left(&r->filters) == 0 && r->joins.count > 0) {
         mqtt_joins_make(c, next_filter);
     } else if (!mqtt_filter_next(&r->filters, &r->terms.filter, is_subscribe ? &r->terms.options : NULL)) {
