@@ -118,6 +118,8 @@ def check_export(source, target, vhosts, file):
     source.ctl("n1", "export_definitions", file)
     target.ctl("n1", "import_definitions", file)
     assert exported(target) == exported(source)
+    for cluster in source, target:
+        cluster.ctl("n1", "diff_definitions", file)
     for vhost in vhosts:
         connection = log_in(target, vhost.name)
         for queue in vhost.queues:

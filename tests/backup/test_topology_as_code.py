@@ -237,7 +237,7 @@ def test_no_state_in_between_removes_messages(single):
                               policy("high", "shadowed", {"max-length": 50}, priority=1),
                               policy("low", "shadowed", {"max-length": 1})))
     moved = file({"x-max-length": 2, "x-overflow": "reject-publish"}, {"x-max-length": 2},
-                 policy("b", "to-policy", refuse))
+                 policy("b", "to-policy", refuse), policy("high", "other", {"max-length": 50}, priority=1))
     run(single, "apply", moved, "--prune")
     assert diff(single, moved) == []
     single.ctl("n1", "await_settled")
