@@ -182,7 +182,7 @@ update_queue new --set x-max-length=1000000
 plan_purge new
 plan_queue_deletion new
 plan_vhost_deletion
-plan_connection_close none
+plan_connection_close none guest
 purge_queue new
 reclaim_quorum_memory new
 quorum_status new
