@@ -35,6 +35,14 @@ def test_a_node_that_an_operator_has_drained_stays_so_and_is_checked_too(own_clu
     own_cluster.ctl("n3", "drain", "--when-safe")
 
 
+def test_a_node_without_a_majority_fails_in_time_and_is_not_drained(own_cluster):
+    for node in ("n2", "n3"):
+        own_cluster.do("kill", node)
+    refusal = own_cluster.ctl("n1", "drain", "--when-safe", "-t", "1", check=False)
+    assert refusal.returncode != 0 and "timed out" in refusal.stderr
+    assert own_cluster.takes_clients("n1")
+
+
 def test_a_single_node_does_not_wait():
     with Cluster(1) as single:
         single.ctl("n1", "drain", "--when-safe", "-t", "0")

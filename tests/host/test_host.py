@@ -156,3 +156,7 @@ def test_commands_take_the_name_of_a_pod(box, tmp_path):
         assert "mq@mq-3.nodes.default has left" in said and "replicas" in said and "systemctl" not in said
         assert "already" in ctl("decommission", "mq-3", "--formatter", "json").stdout
         assert members(nodes[0], 3) == [node.name for node in nodes[:3]]
+        # The kubelet starts it again, and its stop hook must not wait for the cluster that it has left.
+        nodes[3].process.wait(60)
+        nodes[3].launch().await_log("refuses this node")
+        nodes[3].ctl("drain", "--when-safe", "-t", "20")

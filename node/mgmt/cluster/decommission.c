@@ -8,7 +8,7 @@
 #include "node/broker/placement/only_copy.h"
 #include "node/cluster/cluster.h"
 #include "node/config/config.h"
-#include "node/mgmt/previous_texts.h"
+#include "node/mgmt/cluster/node_lifecycle.h"
 #include "node/mgmt/queues/copy_watch.h"
 #include "node/mgmt/queues/replica_plan.h"
 #include <stdio.h>
@@ -129,25 +129,12 @@ static void on_step(void *ctx, json_t *answer)
     again(ctx);
 }
 
-struct refusals {
-    const char *own_name;
-    bool is_forgotten;
-};
-
-static void note_if_forgotten(void *ctx, const struct peer_info *p)
-{
-    struct refusals *r = ctx;
-    r->is_forgotten |= previous_texts_refusal(p, r->own_name) == REFUSED_FORGOTTEN;
-}
-
 // The others drop their links to this node as they apply the deletion, so it may never hear the result.
 static void on_own_record_deleted(void *ctx, const struct broker_result *result)
 {
     struct decommission *d = ctx;
     const struct mgmt_config *config = &d->mgmt->config;
-    struct refusals refusals = {.own_name = config->node_name};
-    peer_net_each(config->cluster->peers, note_if_forgotten, &refusals);
-    if (result->rc == RC_OK || result->rc == RC_NOT_FOUND || refusals.is_forgotten) {
+    if (result->rc == RC_OK || result->rc == RC_NOT_FOUND || lifecycle_is_forgotten(d->mgmt)) {
         d->request->is_node_leaving = true;
         succeed(d);
         config->stop(config->ctx);

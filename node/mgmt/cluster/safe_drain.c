@@ -9,10 +9,13 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/retry.h"
+#include "node/mgmt/cluster/node_lifecycle.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/health/quorum_critical.h"
 #include <stdlib.h>
+
+enum { CHECK_MS = 3000 };  // How long one check waits for a majority.
 
 struct safe_drain {
     struct mgmt_request *request;
@@ -125,18 +128,21 @@ static void on_checked(void *ctx, json_t *answer)
     const struct mgmt_config *c = &r->mgmt->config;
     const json_t *found = json_object_get(answer, "object");
     const bool is_marked = flag_at(found, "is_marked");
-    d->reason.len = 0;
-    if (!found) {
+    if (found) {
+        d->reason.len = 0;
+        buf_printf(&d->reason, "%s",
+                   is_drained(r->mgmt) && !is_marked ? "\nThe other nodes do not know yet that it is drained"
+                                                     : text_at(found, "objection"));
+    } else if (d->reason.len == 0) {  // An earlier objection says more than a check that ran out of time.
         buf_printf(&d->reason, "\n%s", text_at(answer, "error"));
-    } else if (is_drained(r->mgmt) && !is_marked) {
-        buf_printf(&d->reason, "\nThe other nodes do not know yet that it is drained");
-    } else {
-        buf_printf(&d->reason, "%s", text_at(found, "objection"));
     }
     json_decref(answer);
 
     const bool may_stop = d->reason.len == 0;
-    if (may_stop && is_marked) {
+    if (lifecycle_is_forgotten(r->mgmt)) {
+        mgmt_ok(r, "This node has left the cluster, so no queue needs it.");
+        end(d);
+    } else if (may_stop && is_marked) {
         mgmt_ok(r, json_string_value(d->drain_note));
         end(d);
     } else if (may_stop && !request_is_abandoned(r)) {
@@ -151,8 +157,9 @@ static void on_checked(void *ctx, json_t *answer)
 static void check(void *ctx)
 {
     struct safe_drain *d = ctx;
-    json_t *request =
-        json_pack("{s:s, s:[], s:{s:s}}", "verb", "drain_check", "args", "options", "timeout", "3");
+    const uint64_t limit_ms = max_u64(min_u64(request_left_ms(d->request), CHECK_MS), 1);
+    json_t *request = json_pack("{s:s, s:[], s:{s:o}}", "verb", "drain_check", "args", "options", "timeout",
+                                json_sprintf("%.3f", (double)limit_ms / 1000));
     mgmt_run(d->request->mgmt, request, on_checked, d);
     json_decref(request);
 }
