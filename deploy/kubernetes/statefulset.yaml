@@ -70,7 +70,7 @@ spec:
             - {name: prometheus, containerPort: 15692}
             - {name: cluster, containerPort: 25672}
           resources:
-            requests: {cpu: "1", memory: 512Mi}
+            requests: {cpu: 250m, memory: 512Mi}
             limits: {memory: 512Mi}
           securityContext:
             allowPrivilegeEscalation: false
@@ -79,9 +79,9 @@ spec:
           # `ping` asks the process alone, so a node that waits for its peers is not restarted.
           startupProbe:
             exec: {command: [warrenctl, -q, ping]}
-            periodSeconds: 2
+            periodSeconds: 1
             timeoutSeconds: 5
-            failureThreshold: 900
+            failureThreshold: 1800
           livenessProbe:
             exec: {command: [warrenctl, -q, ping]}
             periodSeconds: 20
@@ -89,15 +89,16 @@ spec:
             failureThreshold: 6
           readinessProbe:
             exec: {command: [warrenctl, -q, check_ready]}
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 5
+            failureThreshold: 5
           lifecycle:
             preStop:
               exec:
                 command:
                   - /bin/sh
                   - -c
-                  - warrenctl await_online_quorum_plus_one -t 240; warrenctl drain -t 60
+                  - warrenctl drain --when-safe -t 240 || warrenctl drain -t 60
           volumeMounts:
             - {name: data, mountPath: /var/lib/warren}
             - {name: configuration, mountPath: /etc/warren/conf.d, readOnly: true}

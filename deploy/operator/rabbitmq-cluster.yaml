@@ -9,7 +9,7 @@ spec:
   # A node asks DNS again until it finds its peers, so the usual pause of 30 seconds is not needed.
   delayStartSeconds: 0
   resources:
-    requests: {cpu: "1", memory: 512Mi}
+    requests: {cpu: 250m, memory: 512Mi}
     limits: {memory: 512Mi}
   persistence:
     storage: 10Gi
@@ -21,3 +21,18 @@ spec:
       warren.default_engine = raft
       # A cluster that runs without TLS needs three steps to get here (docs/operating/security.md).
       warren.cluster.tls.auth = secret
+  # The operator's own hook lets two pods that are deleted at once both stop.
+  override:
+    statefulSet:
+      spec:
+        template:
+          spec:
+            containers:
+              - name: rabbitmq
+                lifecycle:
+                  preStop:
+                    exec:
+                      command:
+                        - /bin/sh
+                        - -c
+                        - grep -q . /etc/pod-info/skipPreStopChecks || warrenctl drain --when-safe -t 604800

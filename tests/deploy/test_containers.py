@@ -8,6 +8,7 @@ import re
 import shlex
 import shutil
 import socket
+from pathlib import Path
 
 import pika
 import pytest
@@ -231,9 +232,34 @@ def test_the_kubernetes_manifests_fit_each_other_and_the_programs():
     assert f"target_cluster_size_hint = {stateful['replicas']} " in values
 
     commands = [container[f"{kind}Probe"]["exec"]["command"] for kind in ("startup", "liveness", "readiness")]
-    commands += map(shlex.split, container["lifecycle"]["preStop"]["exec"]["command"][2].split(";"))
+    commands += map(shlex.split, container["lifecycle"]["preStop"]["exec"]["command"][2].split("||"))
     for program, *args in commands:
         run(os.path.join(build, program), "--dry-run", *args)
+
+
+def test_three_pods_fit_on_two_processors_beside_kubernetes():
+    pod = yaml.safe_load(read("deploy/kubernetes/statefulset.yaml"))["spec"]["template"]["spec"]
+    for holder in (pod["containers"][0], yaml.safe_load(read("deploy/chart/values.yaml")),
+                   yaml.safe_load(read("deploy/operator/rabbitmq-cluster.yaml"))["spec"]):
+        cpu = holder["resources"]["requests"]["cpu"]
+        assert cpu.endswith("m") and 3 * int(cpu[:-1]) <= 1000
+
+
+def test_deleting_the_manifests_deletes_no_volume_claim():
+    for file in Path(top, "deploy/kubernetes").rglob("kustomization.yaml"):
+        for name in yaml.safe_load(file.read_text()).get("resources", ()):
+            kinds = {found["kind"] for found in yaml.safe_load_all((file.parent / name).read_text())}
+            assert "PersistentVolumeClaim" not in kinds, name
+
+
+def test_the_charts_values_protect_the_pods_as_the_manifests_do():
+    values = yaml.safe_load(read("deploy/chart/values.yaml"))
+    pod = yaml.safe_load(read("deploy/kubernetes/statefulset.yaml"))["spec"]["template"]["spec"]
+    assert values["pdb"] == {"create": True}
+    assert ([rule["topologyKey"] for rule in values["topologySpreadConstraints"]]
+            == [rule["topologyKey"] for rule in pod["topologySpreadConstraints"]])
+    assert values["config"]["extraConfiguration"] in values["podAnnotations"].values()
+    assert "drain --when-safe" in values["customScripts"]["preStop"]["command"][2]
 
 
 def test_the_manifests_and_examples_name_this_version_of_the_image():

@@ -1,12 +1,3 @@
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: warren-backups
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests: {storage: 20Gi}
----
 apiVersion: batch/v1
 kind: CronJob
 metadata:
