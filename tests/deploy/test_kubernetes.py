@@ -1,17 +1,13 @@
-"""The steps of RabbitMQ's cluster operator, of the CloudPirates chart and of deploy/kubernetes."""
+"""The steps of RabbitMQ's cluster operator and of the CloudPirates chart, imitated without Kubernetes."""
 import io
-import socket
 import tarfile
 
-import pika
 import pytest
 
 from commands import run
 from containers import Image
-from deployed_pods import Chart, Manifests, Operator, ask, await_running_nodes, tls_secret
-from lone_node import round_trip
+from deployed_pods import Chart, Operator, ask, await_running_nodes, tls_secret
 from pods import Load
-from warren import CONNECTION_LIMITS
 
 
 @pytest.fixture(scope="module")
@@ -102,6 +98,7 @@ def test_the_charts_cluster_restarts_and_grows_without_loss(image, tmp_path):
 def test_one_pod_of_the_operator_serves_only_tls(tmp_path):
     with Operator(Image(tmp_path), tmp_path) as pods:
         pods.spec["replicas"], pods.plugins = 1, pods.plugins[:3]
+        del pods.spec["override"]  # The operator's own hook must work too.
         _, pods.tls = tls_secret(tmp_path, "127.0.0.1")
         pods.create(0)
         listeners = ask(pods[0], "rabbitmq-diagnostics", "listeners")["listeners"]
@@ -110,46 +107,3 @@ def test_one_pod_of_the_operator_serves_only_tls(tmp_path):
         pods[0].container.execute("rabbitmqadmin", "--ssl", "--ssl-ca-cert-file=/etc/rabbitmq-tls/ca.crt",
                                   "-H", "127.0.0.1", "-P", "15671", "declare", "queue", "name=q")
         pods.delete(0)
-
-
-# ---- deploy/kubernetes ----
-
-@pytest.mark.long
-def test_the_manifests_serve_tls_and_metrics_and_take_backups(image, tmp_path):
-    with Manifests(image, tmp_path) as pods:
-        pods.create(0, 1, 2)
-        ports = {port["name"]: port["port"] for port in pods.objects["Service", "warren"]["spec"]["ports"]}
-        assert set(ports.values()) == {5671, 5551, 8883, 61614, 15671, 15692}
-        assert [name for name, port in ports.items() if not pods[1].accepts(port)] == []
-        context = pods.authority.client_context()
-        for name in ("mqtts", "stomps", "stream-tls", "management-tls"):
-            context.wrap_socket(socket.create_connection((pods[1].address, ports[name])),
-                                server_hostname="warren.default").close()
-        with pika.BlockingConnection(pika.ConnectionParameters(
-                pods[1].address, ports["amqps"], credentials=pika.PlainCredentials(*pods.login),
-                ssl_options=pika.SSLOptions(context, "warren.default"), **CONNECTION_LIMITS)) as connection:
-            round_trip(connection)
-
-        monitored = pods.objects["PodMonitor", "warren"]["spec"]["podMetricsEndpoints"][0]["port"]
-        scraped = int(pods.template["metadata"]["annotations"]["prometheus.io/port"])
-        assert {"name": monitored, "containerPort": scraped} in pods.main["ports"]
-        assert "rabbitmq_queues " in pods[0].get(scraped, "/metrics")[1]
-
-        job = pods.new_pod("backup")
-        cluster_id = pods[0].get(scraped, "/metrics")[1].partition("rabbitmq-cluster-id-")[2][:8]
-        old = [f"warren-2020010{day}T031700Z-{cluster_id}.backup" for day in range(1, 8)]
-        folder = pods.volume(pods.claim(job), dict.fromkeys(old, ""))
-        pods.delete(0)  # The job goes on to the next pod.
-        with pods.back_up(job) as container:
-            assert container.wait() == 0
-        *kept, new = sorted(path.name for path in folder.iterdir())
-        assert kept == old[1:] and b"round-trip" in (folder / new).read_bytes()
-        assert "\nwarren_last_backup_timestamp_seconds " in pods[2].get(scraped, "/metrics")[1]
-
-        assert pods.failed_probes == []
-        pods.pre_stop = ["true"]
-        pods.delete(1)
-        pods.delete(2)
-        with pods.back_up(job) as container:
-            assert container.wait() == 1
-        assert sorted(path.name for path in folder.iterdir()) == [*kept, new]

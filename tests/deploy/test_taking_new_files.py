@@ -1,31 +1,14 @@
 """The changelog's steps by which pods of the previous release take the files that encrypt between them."""
-import re
 from pathlib import Path
 
 import pytest
 
-from containers import Image
-from deployed_pods import Chart, Manifests, Operator, ask, await_running_nodes
-from installation import Installation
+from containers import Image, image_of
+from deployed_pods import Chart, Operator, ask, await_running_nodes, encryption_steps
 from pods import Load
 from waiting import wait_until
-from warren import PREVIOUS_RELEASE, build, release_build, top
+from warren import PREVIOUS_RELEASE, release_build, top
 from wire_capture import capture
-
-
-def steps():
-    """The line that each step adds to the new files."""
-    part = Path(top, "CHANGELOG.md").read_text().partition("#### Encrypting a running cluster")[2]
-    numbered = re.findall(r"^\d\. .*", part.partition("\n#")[0], re.M)
-    return ["".join(re.findall(r"`(warren\.cluster\.tls\.mode = \w+)`", step)) + "\n" for step in numbered]
-
-
-def image_of(release, directory):
-    """Only its server and warrenctl are built. The pods run no other program of the image."""
-    directory.mkdir()
-    (directory / "console").symlink_to(Path(build, "console"))
-    Installation(directory).install(release / "build")
-    return Image(directory, tree=release, programs=directory)
 
 
 def is_readable(load):
@@ -40,8 +23,7 @@ def is_readable(load):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", [lambda *given: Manifests(*given, "backup"), Chart, Operator],
-                         ids=["manifests", "chart", "operator"])
+@pytest.mark.parametrize("kind", [Chart, Operator], ids=["chart", "operator"])
 def test_the_steps_keep_the_cluster_whole_and_a_pod_that_skips_them_stays_out(kind, tmp_path):
     release = Path(release_build(PREVIOUS_RELEASE)).parent
     new = Image(tmp_path / "new")
@@ -62,8 +44,8 @@ def test_the_steps_keep_the_cluster_whole_and_a_pod_that_skips_them_stays_out(ki
             assert not pods[2].accepts(5672)
             pods.stop(2)
 
-            assert len(steps()) == 3
-            for line in steps():
+            assert len(encryption_steps()) == 3
+            for line in encryption_steps():
                 pods.take_files(top, line)
                 for ordinal in (2, 1, 0):
                     if ordinal in pods.pods:

@@ -17,6 +17,7 @@ import pytest
 
 from base_image import base_tar, one_at_a_time
 from commands import run
+from installation import Installation
 from lone_node import with_mounts
 from netns import inside
 from waiting import wait_until
@@ -81,6 +82,14 @@ class Image:
         self.files, self.is_on_debian = Path(directory, "files"), is_on_debian
         run("deploy/image/assemble", programs, self.files, cwd=tree)
         self.base = debian_base() if is_on_debian else host_base(Path(directory, "base"), tree)
+
+
+def image_of(release, directory, is_on_debian=False):
+    """Only a release's server and warrenctl are built. Its pods run no other program of the image."""
+    directory.mkdir()
+    (directory / "console").symlink_to(Path(build, "console"))
+    Installation(directory).install(release / "build")
+    return Image(directory, is_on_debian, tree=release, programs=directory)
 
 
 class Mount(NamedTuple):

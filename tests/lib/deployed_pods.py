@@ -25,6 +25,13 @@ def example(path, tree=top):
     return yaml.safe_load(Path(tree, "deploy", path).read_text())
 
 
+def encryption_steps():
+    """The line that each of the changelog's steps adds to the new files."""
+    part = Path(top, "CHANGELOG.md").read_text().partition("#### Encrypting a running cluster")[2]
+    numbered = re.findall(r"^\d\. .*", part.partition("\n#")[0], re.M)
+    return ["".join(re.findall(r"`(warren\.cluster\.tls\.mode = \w+)`", step)) + "\n" for step in numbered]
+
+
 def tls_secret(directory, *hosts):
     authority = Identity(directory, "ca")
     server = authority.issue("server", hosts=hosts)
@@ -34,7 +41,7 @@ def tls_secret(directory, *hosts):
 
 class Operator(Pods):
     prefix, domain, fs_group = "mq-server", "mq-nodes.default", 0
-    pre_stop = ["/bin/bash", "-c", 'if [ ! -z "$(cat /etc/pod-info/skipPreStopChecks)" ]; then exit 0; fi; '
+    own_hook = ["/bin/bash", "-c", 'if [ ! -z "$(cat /etc/pod-info/skipPreStopChecks)" ]; then exit 0; fi; '
                 "rabbitmq-upgrade await_online_quorum_plus_one -t 604800 && "
                 "rabbitmq-upgrade await_online_synchronized_mirror -t 604800 || true && "
                 "rabbitmq-upgrade drain -t 604800"]
@@ -47,6 +54,13 @@ class Operator(Pods):
         self.plugins = ["rabbitmq_peer_discovery_k8s", "rabbitmq_prometheus", "rabbitmq_management",
                         *self.spec["rabbitmq"]["additionalPlugins"]]
         self.tls = None  # With the files of a secret, there are no listeners without TLS.
+
+    @property
+    def pre_stop(self):
+        if "override" not in self.spec:
+            return self.own_hook
+        container, = self.spec["override"]["statefulSet"]["spec"]["template"]["spec"]["containers"]
+        return container["lifecycle"]["preStop"]["exec"]["command"]
 
     def take_files(self, tree, line=""):
         """For the pods that start from now on: the example of a source tree, with a further setting."""
@@ -118,13 +132,16 @@ class Operator(Pods):
 class Chart(Pods):
     prefix, domain = "mq-rabbitmq", "mq-rabbitmq-headless.default"
     values = example("chart/values.yaml")
-    pre_stop = values["customScripts"]["preStop"]["command"]
     # The optional hook after the start, without its messages.
     post_start = ["/bin/bash", "-c", """set -eo pipefail
         echo "$(date '+%Y-%m-%d %H:%M:%S') [QUEUE-REBALANCE]" >> /proc/1/fd/1
         until rabbitmqctl node_health_check >/dev/null 2>&1; do sleep 5; done
         rabbitmqctl list_vhosts -q | grep -q '^/$'
         rabbitmq-queues rebalance all -p /"""]
+
+    @property
+    def pre_stop(self):
+        return self.values["customScripts"]["preStop"]["command"]
 
     def take_files(self, tree, line=""):
         self.values = example("chart/values.yaml", tree)
@@ -188,11 +205,11 @@ def await_running_nodes(pods, count):
                    f"{pod.name} to see {count} running nodes", step_s=0.2)
 
 
-def built_objects(scratch, components, tree=top):
+def built_objects(scratch, components):
     """The objects by their kind and name. The name of the ConfigMap ends with a hash."""
     if not shutil.which("kubectl"):
         pytest.skip("it needs `kubectl kustomize`, from version 1.21 on")
-    folder = shutil.copytree(Path(tree, "deploy/kubernetes"), scratch / "kubernetes", dirs_exist_ok=True)
+    folder = shutil.copytree(Path(top, "deploy/kubernetes"), scratch / "kubernetes", dirs_exist_ok=True)
     file = folder / "kustomization.yaml"
     file.write_text(re.sub(rf"^#(  - ({components}))$", r"\1", file.read_text(), flags=re.M))
     return {(o["kind"], o["metadata"]["name"]): o
@@ -200,23 +217,19 @@ def built_objects(scratch, components, tree=top):
 
 
 class Manifests(Pods):
+    """It only starts them, for the short tests. tests/deploy/under_kubelet.py has the rest of their life."""
+
     prefix, domain = "warren", "warren-nodes.default"
 
     def __init__(self, image, scratch, components="tls|backup|pod-monitor"):
         super().__init__(image, scratch)
-        self.components = components
-        self.take_files(top)
-        self.authority, tls = tls_secret(scratch, "*.warren-nodes.default", "warren.default")
+        self.objects = built_objects(scratch, components)
+        self.template = self.objects["StatefulSet", "warren"]["spec"]["template"]
+        self.main = self.template["spec"]["containers"][0]
+        _, tls = tls_secret(scratch, "*.warren-nodes.default", "warren.default")
         self.secrets = {"warren-tls": tls,
                         "warren": {"cluster-secret": COOKIE, "username": self.login[0],
                                    "password": self.login[1]}}
-
-    def take_files(self, tree, line=""):
-        self.objects = built_objects(self.scratch, self.components, tree)
-        self.template = self.objects["StatefulSet", "warren"]["spec"]["template"]
-        self.main = self.template["spec"]["containers"][0]
-        self.pre_stop = self.main["lifecycle"]["preStop"]["exec"]["command"]
-        next(o for (kind, _), o in self.objects.items() if kind == "ConfigMap")["data"]["warren.conf"] += line
 
     def env_of(self, pod, container):
         env, fields = {}, {"metadata.name": pod.name, "metadata.namespace": "default"}
@@ -252,9 +265,3 @@ class Manifests(Pods):
     def is_healthy(self, pod):
         return all(pod.passes(*self.main[probe]["exec"]["command"])
                    for probe in ("livenessProbe", "readinessProbe"))
-
-    def back_up(self, pod):
-        spec = self.objects["CronJob", "warren-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
-        job = spec["containers"][0]
-        assert job["image"] == self.main["image"]
-        return self.container(pod, list(self.mounts_of(pod, spec)), self.env_of(pod, job), job["command"])

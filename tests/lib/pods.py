@@ -5,6 +5,7 @@ stands for the headless service. A pod's name resolves only while it exists, and
 restart.
 """
 import contextlib
+import functools
 import http.client
 import os
 import signal
@@ -28,7 +29,7 @@ class Pod:
     def __init__(self, name, directory, host_number):
         self.name, self.directory, self.host_number = name, directory, host_number
         self.address, self.network = f"10.77.0.{host_number}", f"{netns.PREFIX}n{host_number}"
-        self.container = None
+        self.container = self.pre_stop = None
         self.is_watched = False  # From its first passed probe until it is told to stop.
 
     def accepts(self, port):
@@ -138,6 +139,7 @@ class Pods:
             self.pods |= {ordinal: self.new_pod(f"{self.prefix}-{ordinal}") for ordinal in ordinals}
         self.publish_names()
         for ordinal in ordinals:
+            self[ordinal].pre_stop = self.pre_stop  # A pod keeps the hook with which it was made.
             self[ordinal].container = self.launch(self[ordinal]).start()
 
     def create(self, *ordinals):
@@ -157,7 +159,7 @@ class Pods:
         """Returns the running hook."""
         with self.lock:
             self[ordinal].is_watched = False
-        return self[ordinal].container.spawn(*self.pre_stop, text=True)
+        return self[ordinal].container.spawn(*self[ordinal].pre_stop, text=True)
 
     def finish_deletion(self, ordinal, hook):
         output = hook.communicate(timeout=180)
@@ -201,15 +203,18 @@ class Pods:
 
 
 class Load:
-    """Confirmed messages go to two quorum queues. One is consumed at once, and the other at the end."""
+    """Confirmed messages go to three queues. One is consumed at once, and the others at the end."""
+
+    QUEUES = {"live": QUORUM, "kept": QUORUM, "without-a-type": {}}
 
     def __init__(self, pods):
         self.pods, self.is_publishing, self.is_consuming = pods, True, True
-        self.sent, self.confirmed, self.got, self.failures = 0, set(), {"live": set(), "kept": set()}, []
+        self.sent, self.confirmed, self.failures = 0, set(), []
+        self.got = {queue: set() for queue in self.QUEUES}
         with pods.connect() as connection:
             channel = connection.channel()
-            for queue in self.got:
-                channel.queue_declare(queue, durable=True, arguments=QUORUM)
+            for queue, arguments in self.QUEUES.items():
+                channel.queue_declare(queue, durable=True, arguments=arguments)
                 channel.queue_bind(queue, "amq.fanout")
         self.publisher = self.begin(self.publish)
 
@@ -261,7 +266,8 @@ class Load:
     def check_that_nothing_is_lost(self):
         self.is_publishing = False
         self.publisher.join()
-        self.begin(lambda channel: self.consume(channel, "kept"))
+        for queue in self.got.keys() - {"live"}:
+            self.begin(functools.partial(self.consume, queue=queue))
         for queue, got in self.got.items():
             wait_until(lambda: self.confirmed <= got, f"every confirmed message of {queue}",
                        details=lambda: sorted(self.confirmed - got)[:10])
