@@ -223,6 +223,11 @@ def test_the_kubernetes_manifests_fit_each_other_and_the_programs():
     assert objects["PodDisruptionBudget", "warren"]["selector"]["matchLabels"] == labels
 
     container = stateful["template"]["spec"]["containers"][0]
+    monitor = yaml.safe_load(read("deploy/kubernetes/pod-monitor/pod-monitor.yaml"))["spec"]
+    scraped = int(stateful["template"]["metadata"]["annotations"]["prometheus.io/port"])
+    assert monitor["selector"]["matchLabels"] == labels
+    assert {"name": monitor["podMetricsEndpoints"][0]["port"], "containerPort": scraped} in container["ports"]
+
     env = {"POD_NAME": "warren-1", "POD_NAMESPACE": "default"}
     for variable in container["env"]:
         value = re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], variable.get("value", "from-a-secret" * 3))

@@ -81,6 +81,19 @@ def assert_no_restart(kube):
             for status in pod["status"]["containerStatuses"]} == {0}
 
 
+def browse(url, **headers):
+    """The addresses are those of the node's own network, so no proxy may be asked."""
+    browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    return browser.open(urllib.request.Request(url, headers=headers), timeout=60).read().decode()
+
+
+def scrape(kube, name):
+    """As a Prometheus that follows the pod's annotations."""
+    pod = kube.items("pods")[name]
+    port = pod["metadata"]["annotations"]["prometheus.io/port"]
+    return browse(f"http://{pod['status']['podIP']}:{port}/metrics")
+
+
 def is_stopped(pod):
     return "running" not in pod["status"].get("containerStatuses", [{}])[0].get("state", {})
 
@@ -225,11 +238,9 @@ def test_the_password_opens_the_console_and_a_pod_that_is_cut_off_leaves_the_ser
                           stdout=subprocess.PIPE) as forward:
         try:
             assert "Forwarding" in forward.stdout.readline()
-            login = {"Authorization": "Basic " + base64.b64encode(f"admin:{password}".encode()).decode()}
-            browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            for path, expected in (("", b"<html"), ("api/whoami", b"administrator")):
-                request = urllib.request.Request(f"http://localhost:15672/{path}", headers=login)
-                assert expected in browser.open(request).read()
+            login = "Basic " + base64.b64encode(f"admin:{password}".encode()).decode()
+            assert "<html" in browse("http://localhost:15672/")
+            assert "administrator" in browse("http://localhost:15672/api/whoami", Authorization=login)
         finally:
             forward.terminate()
 
@@ -267,15 +278,20 @@ def test_with_tls_backups_outlast_uninstalling_and_can_be_restored(kube):
     uncomment(kube, "backup")
     follow(kube, "Back up and restore")
     volume = await_true(lambda: kube.items("pvc")["warren-backups"]["spec"].get("volumeName"), "a volume")
-    old = [f"warren-2020010{day}T031700Z.backup" for day in range(1, 8)]
+    cluster_id = scrape(kube, "warren-0").partition("rabbitmq-cluster-id-")[2][:8]
+    old = [f"warren-2020010{day}T031700Z-{cluster_id}.backup" for day in range(1, 8)]
     for name in old:
         (kube.node_folder / "volumes" / volume / name).touch()
     with kube.cut_off("warren-0"):  # The job goes on to the next pod.
         kube.shell("".join(commands("Back up and restore", 1)[:2]))
     *kept, new = backups()
     assert kept == old[1:]
+    assert "\nwarren_last_backup_timestamp_seconds " in scrape(kube, "warren-2")
 
-    follow(kube, "Uninstall")
+    *stop_pods, delete_the_rest = commands("Uninstall")
+    kube.shell("".join(stop_pods) + "kubectl create job --from=cronjob/warren-backup in-vain")
+    await_true(lambda: kube.items("jobs")["in-vain"]["status"].get("failed"), "the job to fail without pods")
+    kube.shell("kubectl delete job in-vain\n" + delete_the_rest)
     kube.shell("kubectl apply -k deploy/kubernetes; kubectl rollout status statefulset/warren")
     assert {"name": "saved", "messages": 1} in kube.ask("warren-0", "list_queues", "name", "messages")
     follow(kube, "Uninstall")
