@@ -3,6 +3,7 @@
 // replace a link. /proc/self/exe would name the old file.
 #include "node/config/installed_program.h"
 #include "node/base/crc32c.h"
+#include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/retry.h"
 #include "node/base/version.h"
@@ -24,7 +25,7 @@
 enum { OUTPUT_BYTES_MAX = 1 << 20, REPORT_BYTES_MAX = 16 << 20, COMPLAINT_BYTES_MAX = 2000 };
 
 static const char *path;
-static _Atomic bool shared_is_next;  // Sequentially consistent.
+static _Atomic bool shared_is_next, shared_is_stopping;  // Sequentially consistent.
 
 void installed_program_recall(void)
 {
@@ -56,6 +57,11 @@ bool installed_program_is_next(void)
     return shared_is_next;
 }
 
+void installed_program_end_checks(void)
+{
+    shared_is_stopping = true;
+}
+
 // ---- Running it ----
 
 static size_t count_of(char *const *words)
@@ -81,17 +87,30 @@ static int spawn(char *const *argv, char *const *environment, const int *outputs
     return failure;
 }
 
+// A child that waits for a dead disk outlasts the signal. No further one is started then, but the node must
+// be able to stop.
+static void end_child(pid_t child)
+{
+    enum { PAUSE_MS = 10, PAUSES_AT_STOP = 100 };
+    kill(child, SIGKILL);
+    for (int pauses = 0; waitpid(child, NULL, WNOHANG) == 0 && pauses < PAUSES_AT_STOP;) {
+        poll(NULL, 0, PAUSE_MS);
+        pauses += shared_is_stopping;
+    }
+}
+
 static bool await_success(pid_t child, struct installed_program *out, struct buf *why)
 {
     struct retry retry = {0};
     int status = 0;
     pid_t ended;
     for (uint32_t waited_ms = 0; (ended = waitpid(child, &status, WNOHANG)) == 0;) {
-        if (waited_ms >= INSTALLED_PROGRAM_RUN_MS) {
-            kill(child, SIGKILL);
-            waitpid(child, NULL, 0);
+        if (waited_ms >= INSTALLED_PROGRAM_RUN_MS || shared_is_stopping) {
+            end_child(child);
+            log_info("ended a check of the configuration, because %s",
+                     waited_ms < INSTALLED_PROGRAM_RUN_MS ? "the node stops" : "it took too long");
             out->is_undecided = true;
-            buf_printf(why, "%s did not end within %d s", path, INSTALLED_PROGRAM_RUN_MS / 1000);
+            buf_printf(why, "%s did not end within %u s", path, waited_ms / 1000);
             return false;
         }
         const uint32_t pause_ms = retry_pause_ms(&retry, RETRY_POLL);

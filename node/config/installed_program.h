@@ -16,6 +16,9 @@ const char *installed_program_path(void);  // Any thread. NULL if the system doe
 void installed_program_set_next(bool is_next);
 bool installed_program_is_next(void);
 
+// Any thread. From now on a check fails at once, so that none holds up the node's stop.
+void installed_program_end_checks(void);
+
 struct installed_program {
     char version[32];
     uint32_t fingerprint;  // It changes with the program's file, and with the configuration that it has read.

@@ -357,6 +357,7 @@ int main(int argc, char **argv)
     }
     node_drain(n, is_hurried);
     let_signals_end_it();
+    installed_program_end_checks();
     node_stop(n);
     pthread_sigmask(SIG_BLOCK, &signals, NULL);  // The next process looks at what comes now.
     if (is_to_start_again(n)) {

@@ -3,10 +3,13 @@ import json
 import os
 import subprocess
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
 from doctor import findings
+from http_api import Api
+from installation import Installation
 from waiting import wait_until
 from warren import Cluster, build
 
@@ -133,3 +136,41 @@ def test_no_command_gives_a_secret_or_a_digest_of_one(drifted):
                    for verb in ("doctor", "local_settings", "restart_inspect"))
     assert "mqtt.default_pass" in said and "heartbeat" in said and "digests" not in said
     assert not any(secret in said for secret in (*SECRETS, "local-cluster"))
+
+
+def wrap_check(installation, before):
+    """Installs a server that runs the shell command `before` ahead of each check."""
+    installation.replace_server(f"""#!/bin/sh
+case "$*" in *--check-config) {before};; esac
+exec '{build}/warren' "$@"
+""".encode())
+
+
+def test_the_console_and_the_metrics_share_a_check_and_the_command_makes_its_own(tmp_path):
+    installation, runs = Installation(tmp_path), tmp_path / "runs"
+    with Cluster(1, conf="warren.doctor.interval = 1\n", env={"WARREN_BUILD": str(tmp_path)}) as cluster:
+        def scrape():
+            return urlopen(f"http://127.0.0.1:{cluster.port('n1', 'prometheus')}/metrics").read()
+
+        wrap_check(installation, f"echo >> '{runs}'")
+        for _ in range(3):
+            assert of_settings(Api(cluster).get("health/findings")["findings"]) == []
+            wait_until(lambda: b"warren_doctor_findings" in scrape(), "doctor's metrics")
+        assert runs.read_text() == "\n"
+        append(cluster, "n1", "heartbeat = soon")
+        for found in findings(cluster), Api(cluster).get("health/findings")["findings"]:
+            assert [f["check"] for f in of_settings(found)] == ["would_not_start"]
+        assert runs.read_text() == "\n\n"
+
+
+def test_a_check_that_hangs_is_not_taken_for_passed_and_holds_up_no_stop(tmp_path):
+    installation, pid, release = Installation(tmp_path), tmp_path / "pid", tmp_path / "release"
+    with Cluster(1, env={"WARREN_BUILD": str(tmp_path)}) as cluster:
+        await_checks(cluster)
+        os.mkfifo(release)
+        wrap_check(installation, f"echo $$ > '{pid}'; read line < '{release}'")
+        note, = of_settings(findings(cluster, "n1", "--timeout", "4"))
+        assert note["check"] == "settings_unchecked" and "has not ended" in note["problem"]
+        cluster.ctl("n1", "stop_app")
+        cluster.await_log("n1", "ended a check of the configuration, because the node stops")
+        assert not Path("/proc", pid.read_text().strip()).exists()

@@ -166,6 +166,18 @@ static void ask_all(struct doctor *d, const char *verb, uint32_t timeout_ms, mgm
                  timeout_ms, each, on_answers, d);
 }
 
+// The console and the metrics of every node ask all the time, and a large file of definitions is dear to
+// check.
+static void ask_for_settings(struct doctor *d, uint32_t timeout_ms)
+{
+    const bool is_polled = request_is_http(d->request) || flag_at(d->request->request, "is_polled");
+    json_t *request =
+        json_pack("{s:s, s:[], s:{s:o, s:s*}}", "verb", "local_settings", "args", "options", "timeout",
+                  json_sprintf("%.3f", timeout_ms / 1000.0), "recent", is_polled ? "true" : NULL);
+    d->waiting++;
+    mgmt_ask_all(d->request->mgmt, request, timeout_ms, on_settings, on_answers, d);
+}
+
 static void on_guest_hashed(void *ctx, const struct password_hash *hash)
 {
     struct doctor *d = ctx;
@@ -266,7 +278,7 @@ static void doctor(struct mgmt_request *r)
         mgmt_ask_all(r->mgmt, doctor_links_request(), timeout_ms / 2, on_links, on_answers, d);
     }
     if (request_has_access(r, MGMT_MONITORING) && d->group == 0) {
-        ask_all(d, "local_settings", timeout_ms < half_left_ms ? timeout_ms : half_left_ms, on_settings);
+        ask_for_settings(d, timeout_ms < half_left_ms ? timeout_ms : half_left_ms);
     }
     d->waiting++;
     mgmt_ask_all(r->mgmt, doctor_offsets_request(d), timeout_ms / 2, doctor_offsets_add, on_answers, d);

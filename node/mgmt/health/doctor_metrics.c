@@ -37,7 +37,8 @@ bool doctor_metrics_renew(struct mgmt *c)
     if (interval_ns > 0 && is_due && !c->findings.is_running &&
         (c->findings.counts || !node_not_running(c))) {
         c->findings.is_running = true;
-        json_t *request = json_pack("{s:s, s:[], s:{}}", "verb", "doctor", "args", "options");
+        json_t *request =
+            json_pack("{s:s, s:[], s:{}, s:b}", "verb", "doctor", "args", "options", "is_polled", true);
         mgmt_run(c, request, on_examined, c);
         json_decref(request);
     }

@@ -3,9 +3,8 @@
 //
 // The answer's object has "settings", which are those that nodes should agree on (snapshot.h). It also has
 // the "obstacle" to the next start, or else the "changes" that it would bring. "unchecked" says why a part of
-// that is not known.
+// that is not known. With --recent, the result of an earlier check will do.
 #include "node/base/mem.h"
-#include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/config/dev_settings.h"
 #include "node/mgmt/fields.h"
@@ -13,11 +12,7 @@
 #include "node/mgmt/settings/snapshot.h"
 #include <stdlib.h>
 
-enum {
-    WAIT_MS = 3000,     // After that, the answer has the previous check's result.
-    SLOW_MS = 1000,     // The result of a check that took longer is used again,
-    REUSE_FACTOR = 10,  // for so many times as long as it took.
-};
+enum { RECENT_S = 60 };
 
 struct question {
     struct mgmt_request *request;  // NULL once it has been answered.
@@ -55,7 +50,7 @@ static void answer(struct mgmt_request *r, const struct next_start *next)
 static void on_time_up(void *ctx)
 {
     struct question *q = ctx;
-    answer(q->request, next_start_latest());
+    answer(q->request, NULL);
     q->request = NULL;
 }
 
@@ -69,12 +64,9 @@ static void on_checked(void *ctx, const struct next_start *next)
     free(q);
 }
 
-// The console and `top` ask every few seconds, and a large file of definitions is dear to check.
-static bool is_reused(const struct next_start *latest)
+static bool is_recent(const struct next_start *next)
 {
-    const uint64_t took_ns = latest->ended_ns - latest->began_ns;
-    return took_ns > SLOW_MS * NS_PER_MS &&
-           clock_mono_ns(env_system_clock()) - latest->ended_ns < REUSE_FACTOR * took_ns;
+    return next && clock_mono_ns(env_system_clock()) - next->ended_ns < RECENT_S * NS_PER_S;
 }
 
 static void local_settings(struct mgmt_request *r)
@@ -82,17 +74,20 @@ static void local_settings(struct mgmt_request *r)
     const struct next_start *latest = next_start_latest();
     if (dev_settings_are_in(r->mgmt->config.settings)) {
         mgmt_object(r, json_object());  // Each start chooses its ports and its folder anew.
-    } else if (latest && is_reused(latest)) {
+    } else if (request_flag(r, "recent") && is_recent(latest)) {
         answer(r, latest);
     } else {
         struct question *q = mem_alloc(sizeof(*q));
         *q = (struct question){.request = r};
-        mgmt_after(r->mgmt, min_u32(WAIT_MS, request_left_ms(r) / 4 * 3), on_time_up, q, &q->timer);
+        mgmt_after(r->mgmt, request_left_ms(r) / 4 * 3, on_time_up, q, &q->timer);
         next_start_check(r->mgmt, on_checked, q);
     }
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "local_settings", .run = local_settings, .flags = MGMT_INTERNAL | MGMT_LOCAL},
+    {.name = "local_settings",
+     .run = local_settings,
+     .usage = "[--recent]",
+     .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_local_settings_ops, NULL, ops);

@@ -85,11 +85,8 @@ static void start_child(void *ctx)
 static void begin_run(struct mgmt *c)
 {
     struct run *run = mem_alloc(sizeof(*run));
-    *run = (struct run){.mgmt = c,
-                        .waiters = waiting,
-                        .argv = c->config.argv,
-                        .settings = c->config.settings,
-                        .result.began_ns = clock_mono_ns(env_system_clock())};
+    *run =
+        (struct run){.mgmt = c, .waiters = waiting, .argv = c->config.argv, .settings = c->config.settings};
     waiting = (struct buf){0};
     is_running = true;
     if (present) {

@@ -9,7 +9,7 @@ struct next_start {
     struct installed_program program;
     struct buf obstacle;  // Why the check has failed. It is empty if the node would start.
     json_t *report;       // Its snapshot as "settings", and perhaps what it left "unchecked". May be NULL.
-    uint64_t began_ns, ended_ns;
+    uint64_t ended_ns;
 };
 
 // Calls `done` later, with the result of a check that has begun after this call. Only one runs at a time.
