@@ -101,6 +101,7 @@ enum rc boot_definitions_read(struct node *n, uint64_t memory_bytes, struct buf 
     const enum rc rc = add_path(&(struct reading){all, memory_bytes, error}, n->config.load_definitions);
     if (rc == RC_OK) {
         char *body = json_dumps(all, JSON_COMPACT);
+        n->definitions.has_users = json_array_size(json_object_get(all, "users")) > 0;
         n->definitions.request =
             json_pack("{s:s, s:[], s:{s:s}, s:s, s:s}", "verb", "import_definitions", "args", "options",
                       "skip-if-unchanged", n->config.is_unchanged_definitions_skipped ? "true" : "false",
@@ -170,6 +171,21 @@ static void on_default_user_created(void *ctx, const struct meta_result *result)
     worker_wake(n->workers[0].worker);
 }
 
+// RabbitMQ ignores the default user here, so a file that was safe there may still set guest's password.
+static bool wants_default_user(struct node *n)
+{
+    struct boot_definitions *d = &n->definitions;
+    if (d->has_default_user || !founding_user(&n->config)) {
+        return false;
+    }
+    if (d->has_users && strcmp(n->config.default_pass, "guest") == 0) {
+        log_warning("the default user is not created, because its password is 'guest' and the definitions "
+                    "have users");
+        d->has_default_user = true;
+    }
+    return !d->has_default_user;
+}
+
 static void count_node(void *ctx, const struct broker_node *node)
 {
     (void)node;
@@ -203,7 +219,7 @@ uint64_t boot_definitions_turn(struct node *n, uint64_t now_ns)
     }
     d->is_running = true;
     // The founding node leaves this out, because a cluster with a vhost would not wait for its nodes.
-    if (!is_in_use && !d->has_default_user && founding_user(&n->config)) {
+    if (!is_in_use && wants_default_user(n)) {
         broker_found_defaults(b, &n->config, on_default_user_created, n);
     } else {
         mgmt_run(n->mgmt, d->request, on_imported, n);

@@ -15,6 +15,7 @@ struct node;
 struct boot_definitions {
     json_t *request;  // For mgmt_run. NULL: nothing is configured, or the import has ended.
     bool is_running;
+    bool has_users;         // The files have some.
     bool has_default_user;  // It has been created, or need not be.
     uint64_t retry_at_ns;
     // Clients are not let in yet. Every worker reads it (relaxed) and is woken when it is cleared.

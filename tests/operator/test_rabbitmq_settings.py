@@ -57,6 +57,17 @@ def test_a_default_user_that_was_set_is_created_beside_the_definitions(box, tmp_
             assert names() == []
 
 
+@pytest.mark.parametrize("conf, users", [
+    ("default_user = guest\ndefault_pass = guest\n", ["app"]), ("default_user = admin\n", ["app"]),
+    ("default_user = admin\ndefault_pass = word\n", ["admin", "app"])])
+def test_definitions_with_users_get_no_administrator_with_the_published_password(box, tmp_path, conf, users):
+    Path(tmp_path, "d.json").write_text(json.dumps({"users": [{"name": "app", "password": "word"}]}))
+    with Node(box, f"{conf}load_definitions = {tmp_path}/d.json\n").start() as node:
+        rows = json.loads(node.ctl("list_users", "--formatter", "json").stdout)
+        assert sorted(row["user"] for row in rows) == users
+        assert ("the default user is not created" in node.log()) == (users == ["app"])
+
+
 def test_a_priority_in_definitions_may_be_written_as_a_real_number(box, tmp_path):
     policy = {"vhost": "/", "name": "p", "pattern": "", "definition": {"max-length": 1}, "priority": 1.0}
     Path(tmp_path, "d.json").write_text(json.dumps({"vhosts": [{"name": "/"}], "policies": [policy]}))
