@@ -414,7 +414,7 @@ static struct finding waiting_finding(struct doctor *d, const struct peer_info *
         f.advice = "a new cluster forms only when as many nodes run, and are in DNS, as "
                    "cluster_formation.target_cluster_size_hint says. Start the missing ones, or if the new "
                    "cluster is to be smaller, lower that key and restart this node; then";
-        f.inspect = json_string("warrenctl await_startup");
+        f.inspect = json_string("warrenctl await_settled");
     } else if (c->cluster->membership != MEMBERSHIP_MEMBER && has_unresolved_peer(d)) {
         f.check = CHECK_CANNOT_JOIN;
         f.advice = "add those host names to DNS or /etc/hosts, or set warren.peer_address and restart this "
