@@ -111,7 +111,7 @@ def test_a_diff_shows_old_and_new_values_and_what_only_the_cluster_has(single):
 
 
 @pytest.mark.parametrize("content, text", [
-    (b"{", "cannot be read"), (b'{"name": "a package"}', "no section"),
+    (b"{", "cannot be read"), (b'{"name": "a package"}', "no section"), ({"policies": []}, "names no vhost"),
     ({"queues": [queue("q", {"x-max-length": 1}), queue("q", {"x-max-length": 2})]}, "an earlier entry"),
     ({"queues": [queue("fine"), queue("there", {"x-max-length": "ten"})]}, "queue 'there'"),
     ({"queues": [queue("fine"), queue("there", {"x-delayed-retry-type": "never"})]}, "queue 'there'"),
@@ -125,6 +125,13 @@ def test_a_bad_file_is_neither_a_difference_nor_applied(single, content, text):
     for verb in "diff", "apply":
         assert text in run(single, verb, content, code=65).stderr
     assert export(single) == before
+
+
+def test_a_file_without_entries_prunes_the_vhost_that_is_named(single):
+    run(single, "import", {"policies": [policy("last", "^none", {"max-length": 1})]})
+    assert [row["action"] for row in diff(single, {"policies": []}, "-p", "/")] == ["prune"]
+    run(single, "apply", {"policies": []}, "--prune", "-p", "/")
+    assert single.json("n1", "list_policies") == []
 
 
 def test_other_spellings_of_the_same_values_are_no_difference(single):

@@ -212,6 +212,18 @@ static void index_bindings(struct search *search)
     }
 }
 
+// Otherwise a file whose last policy has been removed would differ from no cluster.
+static bool check_scope(const struct search *search)
+{
+    json_t *given = search->in->given;
+    if (search->in->vhost || json_object_size(search->vhosts) > 0 || section_of(given, SECTION_USERS) ||
+        section_of(given, SECTION_VHOSTS) || section_of(given, SECTION_GLOBAL_PARAMETERS)) {
+        return true;
+    }
+    buf_printf(&search->in->why, "the file names no vhost, so nothing would be compared; name one with -p");
+    return false;
+}
+
 static bool read_file(struct search *search)
 {
     if (json_object_size(search->in->given) == 0) {
@@ -228,7 +240,7 @@ static bool read_file(struct search *search)
     mark_temporary(search, SECTION_EXCHANGES);
     mark_temporary(search, SECTION_QUEUES);
     index_bindings(search);
-    return check_limits(search);
+    return check_scope(search) && check_limits(search);
 }
 
 // ---- the cluster ----
