@@ -45,7 +45,8 @@ def test_only_this_clusters_older_backups_are_deleted(single, tmp_path):
     assert sorted(result["deleted"]) == sorted([*own[:2], killed])
     assert names_in(tmp_path) == sorted([*own[2:], Path(result["file"]).name, *foreign, link, folder])
     newest = Path(single.json("n1", "backup", "--keep", 1, tmp_path)["file"])
-    assert names_in(tmp_path) == sorted([newest.name, *foreign, link, folder])
+    # The later one may be that of a run on another host, which is just deleting this one.
+    assert names_in(tmp_path) == sorted([newest.name, own[3], *foreign, link, folder])
 
 
 @pytest.mark.parametrize("words, code", [("--keep 0 .", 64), ("--keep many .", 64), ("--keep 1 absent", 65),

@@ -82,14 +82,16 @@ json_t *backup_series_trim(const struct backup_series *s, json_t *deleted)
     const int directory = open(s->directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     const int count = directory >= 0 ? scandirat(directory, ".", &entries, NULL, alphasort) : -1;
     json_t *error = count >= 0 ? NULL : json_sprintf("the directory cannot be read: %s", strerror(errno));
-    uint64_t kept = 1;  // The new one stays, even if a clock has given others a later time.
+    // The new one stays, and so do later ones. Otherwise two runs at once could delete each other's file.
+    uint64_t kept = 1;
     for (int i = count - 1; i >= 0; i--) {
         const char *name = entries[i]->d_name;
         struct stat status;
-        const bool is_old =
-            strcmp(name, s->name) != 0 && fstatat(directory, name, &status, AT_SYMLINK_NOFOLLOW) == 0 &&
-            S_ISREG(status.st_mode) &&
-            (fnmatch(s->pattern, name, 0) == 0 ? ++kept > s->keep : is_abandoned(s, name, &status));
+        const bool is_old = strcmp(name, s->name) != 0 &&
+                            fstatat(directory, name, &status, AT_SYMLINK_NOFOLLOW) == 0 &&
+                            S_ISREG(status.st_mode) &&
+                            (fnmatch(s->pattern, name, 0) == 0 ? ++kept > s->keep && strcmp(name, s->name) < 0
+                                                               : is_abandoned(s, name, &status));
         if (is_old && unlinkat(directory, name, 0) == 0) {
             json_array_append_new(deleted, json_string(name));
         } else if (is_old && errno != ENOENT && !error) {
