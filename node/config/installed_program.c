@@ -120,6 +120,7 @@ static bool await_success(pid_t child, struct installed_program *out, struct buf
     if (ended < 0) {
         buf_printf(why, "cannot wait for %s: %s", path, strerror(errno));
     } else if (WIFSIGNALED(status)) {
+        out->is_undecided = WTERMSIG(status) == SIGKILL;  // As for lack of memory.
         buf_printf(why, "%s was ended by signal %d", path, WTERMSIG(status));
     } else if (status != 0) {
         buf_printf(why, "%s exited with %d", path, WEXITSTATUS(status));

@@ -9,5 +9,5 @@ struct node;
 // Both print their result, and return the exit status. The caller must end the process with _exit, because
 // threads of authentication back ends may be running.
 int start_check_config(struct node *n);
-int start_check_host(
-    struct node *n);  // The part that does not depend on the host, and then host_check_print.
+// The part that does not depend on the host, and then host_check_print.
+int start_check_host(struct node *n);

@@ -174,3 +174,10 @@ def test_a_check_that_hangs_is_not_taken_for_passed_and_holds_up_no_stop(tmp_pat
         cluster.ctl("n1", "stop_app")
         cluster.await_log("n1", "ended a check of the configuration, because the node stops")
         assert not Path("/proc", pid.read_text().strip()).exists()
+
+
+def test_a_check_that_is_killed_says_nothing_about_the_files(tmp_path):
+    installation = Installation(tmp_path)
+    with Cluster(1, env={"WARREN_BUILD": str(tmp_path)}) as cluster:
+        wrap_check(installation, "kill -KILL $$")  # As for lack of memory.
+        assert [f["check"] for f in of_settings(findings(cluster))] == ["settings_unchecked"]
