@@ -25,8 +25,6 @@ struct queue_ahead {
     struct queue_lookahead look;
     bool is_waiting;               // The last entry's effects are not passed on yet.
     struct queue_effects effects;  // Of the last entry.
-    uint64_t passed_index;         // The last entry that was passed on,
-    uint32_t departed;             // and how many messages had left the preview's ready list by then.
     uint64_t bound_index;          // Of the last QUEUE_COMMAND_AHEAD.
     uint64_t review_at;
     uint32_t misses;  // How often the bound has held a delivery back.
@@ -192,7 +190,7 @@ bool queue_ahead_can_wait(const struct queue_replica *r, struct span settle)
     }
     const struct queue_ahead *a = ahead_of(r);
     return !is_awaited || (a && a->look.has_preview && !a->is_waiting &&
-                           distance(r, a->departed) < queue_fsm_ahead_max(f) / 2);
+                           distance(r, r->leading->duties->passed_departed) < queue_fsm_ahead_max(f) / 2);
 }
 
 static void drop_preview(struct queue_ahead *a)
@@ -286,8 +284,11 @@ static void pass_get(struct queue_replica *r, const struct queue_preview *p, str
 
 static void pass_on(struct queue_replica *r, struct queue_ahead *a)
 {
-    a->passed_index = a->look.index;
-    a->departed = a->look.preview.fsm.busy->departed;
+    struct queue_duties *d = r->leading->duties;
+    if (a->look.index > d->passed_index) {  // A new copy passes the same entries again.
+        d->passed_index = a->look.index;
+        d->passed_departed = a->look.preview.fsm.busy->departed;
+    }
     for (uint32_t i = 0; i < a->effects.count && a->look.index > r->applied; i++) {
         const struct queue_effect *e = &a->effects.items[i];
         if (e->kind == QUEUE_EFFECT_QUERY) {
@@ -382,8 +383,8 @@ uint64_t queue_ahead_turn(struct queue_replica *r, uint64_t now)
 
 uint64_t queue_ahead_count(const struct queue_replica *r)
 {
-    const struct queue_ahead *a = ahead_of(r);
+    const struct queue_duties *d = r->leading ? r->leading->duties : NULL;
     const uint64_t ready = queue_replica_state(r)->ready_count;
-    const uint64_t count = a && a->passed_index > r->applied ? distance(r, a->departed) : 0;
+    const uint64_t count = d && d->passed_index > r->applied ? distance(r, d->passed_departed) : 0;
     return count < ready ? count : ready;
 }

@@ -41,6 +41,8 @@ struct queue_duties {
 
     struct queue_ahead *ahead;    // While it delivers early.
     uint64_t ahead_paused_until;  // It does not before this time, because of a transfer.
+    uint64_t passed_index;        // The last entry that `ahead` has passed on, which may outlast it,
+    uint32_t passed_departed;     // and how many messages had left the preview's ready list by then.
 
     struct queue_forecast *forecast;  // While declarations ask for counts that are not committed.
 
