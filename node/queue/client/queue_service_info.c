@@ -2,6 +2,7 @@
 // Questions for a queue's counts (queue_info_get): asked of the leader, wherever it is, again and again until
 // it answers or the asker's time is over. A question has no session; its token takes the place of a session's counter.
 #include "consensus/host/host_slow.h"
+#include "node/queue/client/queue_previous.h"
 #include "node/queue/figures.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/queue_driver.h"
@@ -14,12 +15,17 @@ enum { LETTERS_STALL_NS = 1000 * QUEUE_NS_PER_MS };
 #define LETTERS_WAIT_NS 5000000000ull
 #define LATE_COUNTS_NS 8000000000ull  // A declaration waits so much longer for counts that are on their way.
 
+static uint64_t new_token(struct queue_service *q)
+{
+    return (uint64_t)q->config.worker << 48 | q->next_token++;
+}
+
 void queue_question_ask(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
 {
     struct queue_service *q = service;
     struct queue_question *y = mem_zalloc(sizeof(*y));
     y->target = queue_link_get(q, t);
-    y->token = (uint64_t)q->config.worker << 48 | q->next_token++;
+    y->token = new_token(q);
     y->deadline = queue_service_now(q) + (uint64_t)timeout_ms * 1000000;
     y->done = done;
     y->ctx = ctx;
@@ -83,8 +89,8 @@ void queue_session_ask_under_way(struct queue_session *s, uint32_t consumer, uin
 static void write_asked(struct buf *to, const struct queue_asked *a)
 {
     buf_u8(to, a->is_renewal);
+    buf_u8(to, a->is_previous);
     if (a->conditions != 0 || a->consumer != 0) {
-        buf_u8(to, 0);
         buf_u8(to, a->conditions);
         buf_u64(to, a->session.counter);
         buf_u32(to, a->consumer);
@@ -97,7 +103,7 @@ static struct queue_asked read_asked(const struct queue_item *item)
 {
     struct reader r = reader_of(item->body);
     struct queue_asked a = {.is_renewal = reader_u8(&r) == 1, .session = item->session};
-    (void)reader_u8(&r);  // With this, 0.8.0 asks for a forecast, which the reply refuses.
+    a.is_forecast = a.is_previous = reader_u8(&r) == 1;
     a.conditions = reader_u8(&r);
     a.session.counter = reader_u64(&r);
     a.consumer = reader_u32(&r);
@@ -153,7 +159,7 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
     const struct queue_asked asked = item->type == QUEUE_ITEM_FORECAST ? read_forecast(item, &asker) : read_asked(item);
     const enum rc rc = r && queue_replica_serves(r) ? leader_info(r, &asked, &info) : RC_NOT_LEADER;
     size_t at = queue_lane_begin(lane, QUEUE_ITEM_INFO_REPLY, item->group, asker, item->attach);
-    buf_u32(&lane->out, rc);
+    buf_u32(&lane->out, rc == RC_PENDING && asked.is_previous ? RC_OK : rc);
     buf_u32(&lane->out, r ? queue_replica_leader_hint(r) : 0);
     buf_u64(&lane->out, info.ready);
     buf_u64(&lane->out, info.unacked);
@@ -173,7 +179,7 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
     buf_u64(&lane->out, info.paused_until_ms);
     buf_u64(&lane->out, info.rate_limited_ms);
     buf_u64(&lane->out, info.held_back);
-    buf_u8(&lane->out, 0);  // To 0.8.0: the counts are no forecast.
+    buf_u8(&lane->out, rc == RC_OK);  // With 0, a forecast in the way of 0.8.0 is refused.
     figures_write_tagged(&lane->out, &info);
     queue_lane_end(lane, at);
 }
@@ -273,11 +279,13 @@ static void on_committed(struct queue_wait *w)
     y->target->service->wants_turn = true;
 }
 
-// The question is asked again, as an ordinary one, when the session's commands are applied.
+// The question is asked again, as an ordinary one, when the session's commands are applied. With a new token, it
+// gets no late answer to the forecast.
 static void give_up_forecast(struct queue_question *y)
 {
     struct queue_session *s = map_get(&y->target->service->sessions, y->asked.session.counter);
-    y->asked.is_forecast = false;
+    y->token = new_token(y->target->service);
+    y->asked.is_forecast = y->asked.is_previous = false;
     y->commit.done = on_committed;
     y->awaits_commit = s && queue_session_sync(s, &y->commit);
     y->ask_at = 0;
@@ -290,7 +298,14 @@ static struct queue_session *session_to_follow(const struct queue_question *y)
     const bool has_sent = s && s->state == SESSION_ATTACHED &&
                           s->sent[QUEUE_STREAM_PUBLISH] >= y->asked.seq[QUEUE_STREAM_PUBLISH] &&
                           s->sent[QUEUE_STREAM_CONTROL] >= y->asked.seq[QUEUE_STREAM_CONTROL];
-    return has_sent && queue_session_may_ask_ahead(s) ? s : NULL;
+    return has_sent && (queue_session_may_ask_ahead(s) || queue_previous_may_ask(s)) ? s : NULL;
+}
+
+// The commands that a forecast has followed may have been lost if their session has attached again.
+static bool is_still_behind_commands(const struct queue_question *y)
+{
+    const struct queue_session *s = map_get(&y->target->service->sessions, y->asked.session.counter);
+    return s && s->state == SESSION_ATTACHED && s->attach == y->followed_attach;
 }
 
 // A forecast is an item of its session, so that it stays behind a large message on the way to another node.
@@ -299,7 +314,7 @@ static void send_question(const struct queue_question *y, struct queue_lane *lan
     const struct queue_service_config *c = &y->target->service->config;
     const struct queue_session_id asker = {.incarnation = c->incarnation, .counter = y->token, .node = c->node_id};
     size_t at;
-    if (y->asked.is_forecast) {
+    if (y->asked.is_forecast && !y->asked.is_previous) {
         at = queue_lane_begin(lane, QUEUE_ITEM_FORECAST, y->target->group, y->asked.session, y->attempt);
         buf_u64(&lane->out, y->token);
         for (int i = 0; i < QUEUE_STREAMS; i++) {
@@ -327,10 +342,14 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
     }
     y->leaders_found = y->target->leaders_found;
     const struct queue_session *followed = y->asked.is_forecast ? session_to_follow(y) : NULL;
-    struct queue_place place = followed ? followed->place : (struct queue_place){0};
-    if (y->asked.is_forecast && !followed) {
-        give_up_forecast(y);
+    if (y->asked.is_previous || (y->asked.is_forecast && !followed)) {
+        give_up_forecast(y);  // A reply in the way of 0.8.0 does not say which try it answers, so there is only one.
+        followed = NULL;
+    } else if (followed) {
+        y->asked.is_previous = !queue_session_may_ask_ahead(followed);
+        y->followed_attach = followed->attach;
     }
+    struct queue_place place = followed ? followed->place : (struct queue_place){0};
     if (map_get(&q->deleted, y->target->group)) {
         answer(y, RC_NOT_FOUND, &info);
     } else if (queue_home_is_down(y->target) || is_given_up(y)) {
@@ -395,8 +414,11 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
         uint32_t hint = reader_u32(&r);
         struct queue_info info;
         read_counts(&r, &info);
-        (void)reader_take(&r, reader_left(&r) > 0);  // Whether 0.8.0 could forecast.
+        const bool can_forecast = reader_left(&r) > 0 && reader_u8(&r) != 0;
         figures_read_tagged(&r, &info);
+        if (rc == RC_OK && y->asked.is_previous && !(can_forecast && is_still_behind_commands(y))) {
+            rc = RC_PENDING;
+        }
         if (rc == RC_OK && item->attach != y->attempt && queue_failed_condition(y->asked.conditions, &info) != 0) {
             // This refusal is not final, because a later attempt may delete the queue. The answer to the last one is
             // on its way, and yet another attempt would void that too.
@@ -409,10 +431,8 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
         } else if (rc == RC_OK) {
             info.leader_node = y->asked_node;  // Asked of one at a time; a late answer of another is as good.
             counted(y, &info, queue_service_now(q));
-        } else if (rc == RC_PENDING) {
-            if (y->asked.is_forecast) {
-                give_up_forecast(y);
-            }
+        } else if (rc == RC_PENDING && y->asked.is_forecast) {
+            give_up_forecast(y);
         } else {
             y->target->leader_node = hint;
             ask_later(y, queue_service_now(q));

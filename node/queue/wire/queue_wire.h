@@ -14,7 +14,7 @@ enum queue_item_type {
     QUEUE_ITEM_COMMANDS = 2,  // {u32 length, payload}...
     QUEUE_ITEM_RESUME = 4,    // queue_cursor_wire: a gap; send again what is above it.
     QUEUE_ITEM_PAUSE = 5,     // u8 is_paused.
-    QUEUE_ITEM_INFO = 6,      // The session's counter is the asker's token. u8 is_renewal and a u8 that is ignored.
+    QUEUE_ITEM_INFO = 6,      // The session's counter is the asker's token. u8 is_renewal and u8 is_previous (queue_previous.h).
                               // A u8 enum queue_condition may follow, and then a consumer: u64 session counter, u32 id, u64 last number.
     QUEUE_ITEM_PROBE = 7,     // u64 number: is the queue empty?
     QUEUE_ITEM_GRANT = 8,     // queue_grant_wire.
