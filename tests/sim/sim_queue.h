@@ -76,7 +76,7 @@ struct sim_forecast {
     uint64_t seq[QUEUE_STREAMS];  // The commands that it is to count.
     uint32_t attach;
     uint64_t ready, published;  // The answer, and how much the channel had published by then.
-    uint64_t least;             // The lowest answer that would be right.
+    uint64_t least, most;       // The lowest and the highest answer that would be right.
 };
 
 struct channel {

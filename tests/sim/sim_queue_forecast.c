@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Publishers ask for counts that include their uncommitted commands (node/queue/queue_forecast.h).
 //
-// The answer must not be below the lowest count that the committed state has had since those commands, less
-// what the leader may have delivered early. That can be judged once the same leader has confirmed a later
-// publish, because everything that it had looked at is committed by then.
+// The answer must lie between the lowest and the highest count that the committed state has had since those
+// commands, less what the leader may have delivered early. That can be judged once the same leader has
+// confirmed a later publish, because everything that it had looked at is committed by then.
 #include "node/base/minmax.h"
 #include "node/queue/queue_forecast.h"
 #include "tests/sim/sim_queue.h"
@@ -46,10 +46,11 @@ void sim_forecast_act(struct channel *c)
     struct sim_forecast *f = &c->forecast;
     if (f->state == FORECAST_ANSWERED && c->settled > f->published) {
         f->state = FORECAST_NONE;
-        if (c->session->attach == f->attach && f->ready < f->least) {
+        if (c->session->attach == f->attach && (f->ready < f->least || f->ready > f->most)) {
             sim_violation(c->node->sim,
-                          "channel %u is told of %llu messages, but its queue has had at least %llu",
-                          c->number, (unsigned long long)f->ready, (unsigned long long)f->least);
+                          "channel %u is told of %llu messages, but its queue has had %llu to %llu",
+                          c->number, (unsigned long long)f->ready, (unsigned long long)f->least,
+                          (unsigned long long)f->most);
         }
     }
     if (f->state == FORECAST_NONE && sim_chance(c->node->sim, 8)) {
@@ -66,6 +67,7 @@ void sim_forecast_committed(struct sim *s, const struct book *b)
         if (c->book == b && c->forecast.state != FORECAST_NONE && is_committed(c)) {
             c->forecast.least =
                 min_u64(c->forecast.least, ready - min_u64(ready, queue_fsm_ahead_max(&b->state)));
+            c->forecast.most = max_u64(c->forecast.most, ready);
         }
     }
 }
