@@ -36,6 +36,7 @@ static struct {
     struct world *world;
     const char *config;
     uint32_t nodes;
+    uint32_t held_level;  // 0: the newest.
     struct peer peers[FIXTURE_PEERS_MAX];
     uint32_t peers_count;
 } fixture;
@@ -62,17 +63,26 @@ static inline void *fixture_configure(struct world *w)
     if (fixture.config) {
         world_configure(w, "%s", fixture.config);
     }
+    if (fixture.held_level != 0) {
+        world_hold_level(w, fixture.held_level);
+    }
     return NULL;
 }
 
-// `config` has lines of rabbitmq.conf, or is NULL. Clients connect to the first node.
-static inline void fixture_begin(uint32_t nodes, const char *config)
+static inline void fixture_begin_at_level(uint32_t nodes, const char *config, uint32_t held_level)
 {
     static const struct world_workload WORKLOAD = {.name = "test", .create = fixture_configure};
     memset(&fixture, 0, sizeof(fixture));
     fixture.config = config;
     fixture.nodes = nodes;
+    fixture.held_level = held_level;
     fixture.world = world_begin(1, &WORKLOAD);
+}
+
+// `config` has lines of rabbitmq.conf, or is NULL. Clients connect to the first node.
+static inline void fixture_begin(uint32_t nodes, const char *config)
+{
+    fixture_begin_at_level(nodes, config, 0);
 }
 
 static inline void fixture_end(void)

@@ -96,6 +96,41 @@ static void retain(struct trial *t)
     ck_assert_uint_lt(mqtt_publish(t->peer, "state", "on", true), MQTT_FAILED);
 }
 
+static void subscribe_to_own_topic(struct trial *t)
+{
+    connect_as(t, 0, (struct login){.is_lasting = true, .receive_max = 1});
+    mqtt_add_subscribe(t->peer, "own", 1);
+    ck_assert_uint_eq(mqtt_expect(t->peer, MQTT_SUBACK), 1);
+    for (int i = 0; i < ALL_STEPS; i++) {
+        ck_assert_uint_lt(mqtt_publish(t->peer, "own", "m", false), MQTT_FAILED);
+    }
+}
+
+static void receive_and_acknowledge(struct trial *t)
+{
+    struct packet packet = {0};
+    for (const uint64_t began_ns = world_sim(fixture.world)->now;; trial_run_briefly(began_ns)) {
+        if ((packet = mqtt_next(t->peer, &(size_t){0})).type == MQTT_PUBLISH) {
+            break;
+        }
+    }
+    t->peer->received.len = 0;
+    struct buf rest = {0};
+    buf_u16be(&rest, packet.publish.id);
+    mqtt_add(t->peer, MQTT_PUBACK << 4, &rest);
+    mqtt_send(t->peer);
+}
+
+static void publish_at_qos2(struct trial *t)
+{
+    mqtt_add_publish(t->peer, message(t->queue, "m", 2));
+    ck_assert_uint_eq(mqtt_expect(t->peer, MQTT_PUBREC), MQTT_SUCCESS);
+    struct buf rest = {0};
+    buf_u16be(&rest, 1);
+    mqtt_add(t->peer, MQTT_PUBREL << 4 | 2, &rest);
+    ck_assert_uint_eq(mqtt_expect(t->peer, MQTT_PUBCOMP), MQTT_SUCCESS);
+}
+
 // ---- the table ----
 
 // Each cell is {commits, wake-ups}.
@@ -110,6 +145,12 @@ static const struct wait_row ROWS[] = {
     {MQTT_ROW("resume a session with 30 filters", ON_RAFT, 1, 26),
      .step = connect_persistent, .prepare = leave_sessions, .is_rare = true},
     {MQTT_ROW("publish a retained message", ON_RAFT, 1, 15), .step = retain, .prepare = connect_clean},
+    {MQTT_ROW("clean: publish at QoS 2", ON_RAFT, 1, 11), .step = publish_at_qos2, .prepare = connect_clean},
+    {MQTT_ROW("persistent: publish at QoS 2", ON_RAFT, 3, 65), .step = publish_at_qos2, .prepare = connect_persistent},
+    {MQTT_ROW("persistent: acknowledge, receive the next", ON_SOLO, 0, 5),
+     .step = receive_and_acknowledge, .prepare = subscribe_to_own_topic},
+    {MQTT_ROW("persistent: acknowledge, receive the next", ON_RAFT, 0, 5),
+     .step = receive_and_acknowledge, .prepare = subscribe_to_own_topic},
     {MQTT_ROW("clean: 30 filters at QoS 0", ON_SOLO, 0, 6), .step = subscribe_at_qos0, .prepare = connect_clean},
     {MQTT_ROW("clean: 30 filters at QoS 1", ON_SOLO, 1, 15), .step = subscribe, .prepare = connect_clean},
     {MQTT_ROW("persistent: 30 filters", ON_SOLO, 2, 26), .step = subscribe, .prepare = connect_persistent},

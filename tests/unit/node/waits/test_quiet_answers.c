@@ -30,7 +30,7 @@ static void open_channel(struct trial *t)
 // The worker goes to sleep before the next request arrives.
 static void send_request(struct trial *t)
 {
-    amqp09_put_persistent(t, t->peer, CHANNEL);
+    amqp09_put_message(t, t->peer, CHANNEL);
     world_socket_send(t->peer->socket, buf_span(&t->peer->out));
     t->peer->out.len = 0;
     sim_run_until(world_sim(fixture.world), world_sim(fixture.world)->now + 10 * WAKE_NS);

@@ -11,6 +11,7 @@
 //
 // With V=1 in the environment, a program prints every measurement.
 #pragma once
+#include "node/base/level.h"
 #include "tests/unit/node/publisher_fixture.h"
 
 #define SYNC_NS (40 * SIM_MS)
@@ -45,9 +46,12 @@ struct wait_row {
     int dialect;
     enum { EITHER, EMPTY, BACKLOG } content;
     bool is_rare;          // The client pauses for three seconds before each step.
+    bool is_level_held;    // The cluster stays at the level of the previous release.
     const char *argument;  // Of the queue, with `value`. May be NULL.
     int32_t value;
-    size_t bytes;            // Of a published body; 0 stands for SMALL_BYTES.
+    const char *overflow;    // May be NULL.
+    bool is_transient;       // Of a published message, as are the next two.
+    size_t bytes;            // 0 stands for SMALL_BYTES.
     const char *expiration;  // May be NULL.
     const char *config;      // Further lines of rabbitmq.conf. May be NULL.
 };
@@ -93,14 +97,14 @@ static inline size_t trial_bytes(const struct trial *t)
     return t->row->bytes > 0 ? t->row->bytes : SMALL_BYTES;
 }
 
-static inline void amqp09_put_persistent(const struct trial *t, struct peer *p, uint16_t channel)
+static inline void amqp09_put_message(const struct trial *t, struct peer *p, uint16_t channel)
 {
     const char *expiration = t->row->expiration;
     struct buf properties = {0}, body = {0};
     content_properties_put(
         &properties,
         &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE | (expiration ? PROPERTY_EXPIRATION : 0),
-                                     .delivery_mode = 2,
+                                     .delivery_mode = t->row->is_transient ? 1 : 2,
                                      .expiration = span_str(expiration ? expiration : "")});
     memset(buf_extend(&body, trial_bytes(t)), 'm', trial_bytes(t));
     amqp_send_basic_publish(&p->out, channel,
@@ -133,6 +137,9 @@ static inline void trial_make_queue(struct trial *t, struct peer *admin)
     if (t->row->argument) {
         table_put_i32(&t->arguments, t->row->argument, t->row->value);
     }
+    if (t->row->overflow) {
+        table_put_text(&t->arguments, "x-overflow", t->row->overflow);
+    }
     amqp09_declare_again(t, admin, false);
     amqp_send_queue_bind(&admin->out, 1,
                          &(struct amqp_queue_bind){.queue = span_str(t->queue),
@@ -140,7 +147,7 @@ static inline void trial_make_queue(struct trial *t, struct peer *admin)
                                                    .routing_key = span_str(t->queue)});
     amqp09_await(admin, AMQP_QUEUE_BIND_OK_ID, 0);
     for (int i = 0; t->has_backlog && i < BACKLOG_MESSAGES; i++) {
-        amqp09_put_persistent(t, admin, 1);
+        amqp09_put_message(t, admin, 1);
     }
     amqp09_declare_again(t, admin, true);
     wait_ms(500);
@@ -218,7 +225,7 @@ static inline struct waits measure_cell(const struct wait_row *row, enum queue_k
 
 static inline void check_row(const struct wait_row *row)
 {
-    fixture_begin(3, row->config);
+    fixture_begin_at_level(3, row->config, row->is_level_held ? CLUSTER_LEVEL_OWN - 1 : 0);
     struct peer *admin = peer_open(DIALECT_AMQP09, 0);
     world_set_delays(fixture.world, SYNC_NS, WAKE_NS);
     struct buf cells = {0};
