@@ -2,90 +2,7 @@
 // links: node/base node/queue/fifo proto gen
 // Queue sessions, told step by step: one session or two, one thing that goes wrong, what everybody sees (decision 1,
 // node/queue/README.md). The same under a workload and random faults: test_queue_sessions.c.
-#include "queue_world.h"
-
-struct answers {
-    uint32_t gets, purges, lost, ended, settled, delivered, infos;
-    uint64_t token, ready, purged, number;
-    uint32_t acquired, failed;
-    bool was_empty, is_deleted, is_refusing;  // Refusing: closes its session instead of taking a message.
-    enum rc rc;
-    struct queue_info info;
-};
-static void a_get(void *ctx, struct queue_session *s, uint64_t token, enum rc rc,
-                  const struct queue_message *m, uint64_t ready)
-{
-    struct answers *a = ctx;
-    a->gets++;
-    a->token = token;
-    a->rc = rc;
-    a->ready = ready;
-    a->was_empty = m == NULL;
-    a->number = m ? m->number : 0;
-    a->acquired = m ? m->acquired_count : 0;
-    if (m && a->is_refusing) {
-        queue_session_close(s, QUEUE_END_DISCONNECTED);
-    }
-}
-static void a_purge(void *ctx, struct queue_session *s, uint64_t token, uint64_t count)
-{
-    ((struct answers *)ctx)->purges++;
-    ((struct answers *)ctx)->purged = count;
-}
-static void a_lost(void *ctx, struct queue_session *s, uint32_t consumer)
-{
-    ck_assert_uint_eq(((struct answers *)ctx)->ended, 0);
-    ((struct answers *)ctx)->lost++;
-}
-static void a_ended(void *ctx, struct queue_session *s, bool is_deleted)
-{
-    ((struct answers *)ctx)->ended++;
-    ((struct answers *)ctx)->is_deleted = is_deleted;
-}
-static void a_settled(void *ctx, struct queue_session *s, uint64_t through, const uint64_t *rejected, uint32_t count)
-{
-    ((struct answers *)ctx)->settled = (uint32_t)through;
-}
-static void a_deliver(void *ctx, struct queue_session *s, uint32_t consumer, const struct queue_message *m)
-{
-    struct answers *a = ctx;
-    a->delivered++;
-    a->number = m->number;
-    a->acquired = m->acquired_count;
-    a->failed = m->delivery_count;
-    if (a->is_refusing) {
-        queue_session_close(s, QUEUE_END_DISCONNECTED);
-    }
-}
-static void a_info(void *ctx, enum rc rc, const struct queue_info *info)
-{
-    struct answers *a = ctx;
-    a->infos++;
-    a->rc = rc;
-    a->info = *info;
-}
-static struct queue_session *open_on(struct world *w, uint32_t node, struct answers *a)
-{
-    static const struct queue_callbacks cb = {.settled = a_settled,
-                                              .deliver = a_deliver,
-                                              .get_done = a_get,
-                                              .purge_done = a_purge,
-                                              .consumer_lost = a_lost,
-                                              .ended = a_ended};
-    struct queue_target t = world_target();
-    return queue_session_open(w->hosts[node].q, &t, &cb, a);
-}
-static void publish(struct queue_session *s, const char *body)
-{
-    struct span key = span_str("k");
-    struct queue_publish m = {.routing_keys = &key, .routing_keys_count = 1, .body = span_str(body), .expiry_ms = -1};
-    (void)queue_session_publish(s, &m);
-}
-static void consume(struct queue_session *s, uint32_t prefetch)
-{
-    struct queue_consume c = {.consumer = 1, .prefetch = prefetch, .tag = span_str("t")};
-    queue_session_consume(s, &c);
-}
+#include "tests/unit/node/queue/session_answers.h"
 
 START_TEST(an_untouched_queue_keeps_no_machine)
 {
@@ -206,93 +123,6 @@ static uint64_t index_of_publish(struct world *w, uint32_t nth)
     }
     ck_abort_msg("not published");
 }
-
-START_TEST(a_get_that_follows_a_refused_open_is_answered_in_the_next_session)
-{
-    struct world *w = world_create(1, settings_plain());
-    rounds(w, 40);
-    const uint32_t node = _i ? 4 : w->leader;
-    struct answers published = {0}, a = {0};
-    w->hosts[node].q->next_counter = 100;
-    publish(open_on(w, node, &published), "m");
-    rounds(w, 40);
-    w->hosts[node].q->next_counter = 50;
-    struct queue_session *s = open_on(w, node, &a);
-    w->hosts[node].q->next_counter = 200;
-    queue_session_get(s, 1, false);
-    rounds(w, 100);
-    ck_assert_uint_eq(s->id.counter, 200);
-    ck_assert_uint_eq(a.ended, 0);
-    ck_assert_uint_eq(a.gets, 1);
-    ck_assert_uint_eq(a.number, 1);
-    ck_assert_uint_eq(a.acquired, 0);
-    world_destroy(w);
-}
-END_TEST
-
-struct closing {
-    struct queue_wait wait;
-    bool is_done;
-};
-static void a_closed(struct queue_wait *w)
-{
-    ck_assert(!w->has_lost_settles);
-    container_of(w, struct closing, wait)->is_done = true;
-}
-
-// Each channel takes one message. The second one requeues it, and the third never settles it.
-static uint64_t get_on_new_channels(enum fault fault, uint64_t at)
-{
-    enum { CHANNELS = 5 };
-    struct world *w = world_create(1, settings_plain());
-    struct answers published = {0};
-    struct queue_session *publisher = open_on(w, 4, &published);
-    for (int i = 0; i < CHANNELS; i++) {
-        publish(publisher, "m");
-    }
-    rounds(w, 80);
-    w->hosts[4].q->config.spare_session_ms = 200;
-    const uint64_t first_event = w->events;
-    w->fault = fault;
-    w->fault_at = first_event + at;
-    uint64_t left = CHANNELS;
-    for (int i = 0; i < CHANNELS; i++) {
-        struct answers a = {0};
-        struct queue_session *s = open_on(w, 4, &a);
-        queue_session_get(s, 1, false);
-        for (int n = 0; n < 6000 && a.gets == 0; n++) {
-            world_round(w);
-        }
-        ck_assert_uint_eq(a.number, 1);
-        ck_assert_uint_eq(a.ready, left - 1);
-        if (i != 2) {
-            queue_session_settle(s, 0, 1, 1, i == 1 ? QUEUE_RELEASE : QUEUE_ACK);
-        }
-        left -= i != 1 && i != 2;
-        struct closing closing = {.wait.done = a_closed};
-        ck_assert(queue_session_close_then(s, QUEUE_END_DISCONNECTED, &closing.wait));
-        for (int n = 0; n < 6000 && !closing.is_done; n++) {
-            world_round(w);
-        }
-        ck_assert(closing.is_done);
-        rounds(w, 3);
-        const struct queue_fsm *f = queue_replica_state(world_replica(w, w->leader));
-        ck_assert_uint_eq(f->ready_count, left);
-        ck_assert_uint_eq(f->unacked_count, 0);
-    }
-    const uint64_t events = w->events - first_event;
-    world_destroy(w);
-    return events;
-}
-
-START_TEST(a_get_on_each_new_channel_has_taken_effect_at_its_close_whatever_goes_wrong)
-{
-    const uint64_t events = get_on_new_channels(FAULT_NONE, 0);
-    for (uint64_t at = 1; at <= events; at++) {
-        get_on_new_channels((enum fault)_i, at);
-    }
-}
-END_TEST
 
 START_TEST(a_get_of_a_message_that_cannot_be_read_is_answered_and_the_next_gets_the_next)
 {
@@ -817,9 +647,6 @@ int main(void)
     Suite *s = suite_create("queue_transcripts");
     TCase *t = tcase_create("queue_transcripts");
     tcase_set_timeout(t, 240);
-    tcase_add_loop_test(t, a_get_that_follows_a_refused_open_is_answered_in_the_next_session, 0, 2);
-    tcase_add_loop_test(t, a_get_on_each_new_channel_has_taken_effect_at_its_close_whatever_goes_wrong, FAULT_LOSE,
-                        FAULT_STALE_LEADER);
     tcase_add_loop_test(t, a_get_of_a_message_that_cannot_be_read_is_answered_and_the_next_gets_the_next, 1, NODES + 1);
     tcase_add_loop_test(t, a_message_that_cannot_be_read_does_not_hold_up_those_behind_it, 1, NODES + 1);
     tcase_add_loop_test(t, a_no_ack_message_that_the_channel_could_not_send_goes_back, 0, 2);
