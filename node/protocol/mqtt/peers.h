@@ -3,9 +3,9 @@
 //
 // A round is a packet that visits every worker of every live node. A claim visits only the first worker and
 // those that have its client id (sessions/directory.h), and a subscription's announcement visits only one
-// (announcements.h). The last one visited answers for its node. A node
-// that does not answer in time is passed over, except by a flush. So is one that has been silent for that
-// time already, or that is stalled and has not answered since.
+// (announcements.h). The last one visited answers for its node. A node that does not answer in time is passed
+// over, except by a flush. So is one that has been silent for that time already, or that is stalled and has
+// not answered since.
 #pragma once
 #include "node/protocol/mqtt/announcements.h"
 #include "node/protocol/mqtt/filters.h"

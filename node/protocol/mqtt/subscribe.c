@@ -6,9 +6,8 @@
 #include "node/protocol/mqtt/outbox/outbox.h"
 #include "node/protocol/mqtt/sessions/lifetime.h"
 
-enum {
-    FILTER_MEMORY_BYTES = 2048
-};  // Of one that waits in a batch or a join, with its request to the broker.
+// Of a filter that waits in a batch or a join, with its request to the broker.
+enum { FILTER_MEMORY_BYTES = 2048 };
 // Of all filters in a session's record. The rest of it is for its will and its packet ids.
 enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2, STORED_FILTERS_MAX = 16384 };
 

@@ -123,7 +123,6 @@ static void store(void *field, size_t bytes, int64_t n)
     }
 }
 
-// `to` is a struct queue_rules for options, and otherwise a struct queue_settings.
 // Most queues have no policy and no argument but their type, and a node may start or list very many of them.
 static bool is_plain(const struct policy_sources *sources)
 {
@@ -133,6 +132,7 @@ static bool is_plain(const struct policy_sources *sources)
            table_count(sources->arguments) == plain_count;
 }
 
+// `to` is a struct queue_rules for options, and otherwise a struct queue_settings.
 static void resolve_fields(const struct policy_sources *sources, bool are_options, void *to)
 {
     if (sources->defaults.len == 0 && is_plain(sources)) {
