@@ -1,11 +1,13 @@
 """The runner of the release's checklist, with steps of its own in a scratch repository."""
 import os
 import re
+import runpy
 import subprocess
 from pathlib import Path
 
 import pytest
 
+HERE = Path(__file__).parent
 STEPS = """good echo good >>../ran; echo 2 passed, 0 failed, 0 skipped
 bad echo bad >>../ran; test -e ../mended
 absent echo 'skipped: a.py::test: Skipped: no engine'; echo 0 passed, 0 failed, 1 skipped
@@ -138,18 +140,31 @@ def test_each_step_needs_a_command_and_a_name_of_its_own(tree, line):
     assert (status, ran) == (1, []) and output.startswith("../steps:5: ")
 
 
-def test_the_checklist_has_every_part_of_the_tests_that_run_alone():
-    here = Path(__file__).parent
-    parts = re.findall(r"^ALONE_([a-z]+) :=", (here / "../suites.mk").read_text(), re.M)
+def steps_of(name):
+    return runpy.run_path(HERE / "check")["read_steps"](HERE / name)
+
+
+def test_the_checklist_runs_every_mark_whole():
+    parts = re.findall(r"^ALONE_([a-z]+) :=", (HERE / "../suites.mk").read_text(), re.M)
     assert "other" in parts
-    assert re.findall(r"make test-alone-(\w+)", (here / "steps.txt").read_text()) == parts
+    needed = {"make test", "make test-slow", *(f"make test-alone-{part}" for part in parts)}
+    assert needed <= {command.strip() for command in steps_of("checklist.txt").values()}
+
+
+def test_the_checklist_runs_every_file_that_pytest_does_not_find_by_itself():
+    top = HERE.parents[1]
+    targets = set(re.findall(r"\bmake ([\w-]+)", " ".join(steps_of("checklist.txt").values())))
+    rules = re.findall(r"^([\w-]+):.*\n((?:\t.*\n)+)", (top / "tests/suites.mk").read_text(), re.M)
+    recipes = "".join(recipe for target, recipe in rules if target in targets)
+    hidden = [str(path.relative_to(top)) for path in top.glob("tests/*/*.py")
+              if not re.match(r"test_|soak\.py", path.name) and "\ndef test_" in path.read_text()]
+    assert "tests/deploy/compose.py" in hidden
+    assert [name for name in hidden if name not in recipes] == []
 
 
 def test_the_quick_checklist_has_every_step():
-    whole, quick = (re.findall(r"^\w\S*", Path(__file__).with_name(name).read_text(), re.M)
-                    for name in ("steps.txt", "quick-steps.txt"))
-    joined = dict.fromkeys(re.sub(r"(?<=san)-\d+$", "", name) for name in whole)
-    assert "lint" in whole and quick == list(joined)
+    joined = dict.fromkeys(re.sub(r"(?<=san)-\d+$", "", name) for name in steps_of("steps.txt"))
+    assert "lint" in joined and list(steps_of("quick-steps.txt")) == list(joined)
 
 
 @pytest.mark.parametrize("target", ["asan", "tsan"])
@@ -186,6 +201,6 @@ def test_a_list_takes_in_another_and_runs_further_steps_only_by_name(tree):
 
 
 def test_a_name_means_one_step_in_the_checklist_and_the_full_list():
-    full, release = (set(re.findall(r"^\w\S*", Path(__file__).with_name(name).read_text(), re.M))
-                     for name in ("steps.txt", "checklist.txt"))
-    assert "quick-*" in release and not full & release
+    full, release = steps_of("steps.txt"), steps_of("checklist.txt")
+    assert "test" in full.keys() & release.keys()
+    assert [name for name in full if release.get(name, full[name]) != full[name]] == []
