@@ -11,9 +11,9 @@
 #include "node/config/founding.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
+#include "node/server/inherited_files.h"
 #include "node/tools/ctl/dev_folder.h"
 #include <errno.h>
-#include <fcntl.h>
 #include <limits.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -54,7 +54,7 @@ static bool choose_port(enum dev_port which, int first_port, struct buf *error)
                    port == 0 ? "" : "; move the ports with --port N, or take free ones with --port 0");
         return false;
     }
-    fcntl(fd, F_SETFD, 0);
+    inherited_files_keep(fd);
     dev.settings.ports[which] = listen_socket_port(fd);
     return true;
 }
@@ -125,12 +125,15 @@ static bool claim_folder(struct buf *error)
 {
     json_t *record = describe_process();
     json_object_set_new(record, "port", json_integer(dev.settings.ports[DEV_PORT_AMQP]));
-    const int failure = dev_folder_claim(dev.settings.folder, record);
+    int lock_fd;
+    const int failure = dev_folder_claim(dev.settings.folder, record, &lock_fd);
     json_decref(record);
     if (failure != 0) {
         buf_printf(error, "cannot write in %s: %s", dev.settings.folder, strerror(failure));
+        return false;
     }
-    return failure == 0;
+    inherited_files_keep(lock_fd);
+    return true;
 }
 
 static void block_signals(void)

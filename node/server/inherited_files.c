@@ -24,8 +24,9 @@ static void each_descriptor(void (*visit)(int fd))
     closedir(dir);
 }
 
-static void note(int fd)
+void inherited_files_keep(int fd)
 {
+    fcntl(fd, F_SETFD, 0);
     buf_bytes(&inherited, &fd, sizeof(fd));
 }
 
@@ -41,7 +42,7 @@ static void mark_unless_inherited(int fd)
 
 void inherited_files_note(void)
 {
-    each_descriptor(note);
+    each_descriptor(inherited_files_keep);
 }
 
 void inherited_files_mark_others(void)

@@ -5,4 +5,5 @@
 #pragma once
 
 void inherited_files_note(void);         // Call it before anything is opened.
+void inherited_files_keep(int fd);       // One that was opened later survives too.
 void inherited_files_mark_others(void);  // Sets FD_CLOEXEC on all that were opened since.

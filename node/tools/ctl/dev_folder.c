@@ -132,14 +132,15 @@ char *dev_folder_create(struct buf *error)
     return NULL;
 }
 
-int dev_folder_claim(const char *folder, json_t *record)
+int dev_folder_claim(const char *folder, json_t *record, int *lock_fd)
 {
     static const char partial[] = RECORD_FILE ".partial";
     const int at = open_own(folder);
     if (at < 0) {
         return errno;
     }
-    const int fd = openat(at, partial, O_WRONLY | O_CREAT | O_EXCL, 0600);
+    const int fd = openat(at, partial, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    *lock_fd = fd;
     json_object_set_new(record, "folder_name", json_string(strrchr(folder, '/') + 1));
     char *text = json_dumps(record, JSON_COMPACT);
     errno = ENOSPC;  // For a short write.

@@ -9,9 +9,9 @@
 
 // Gives the absolute path of a new, empty folder, or NULL after appending the reason to `error`.
 char *dev_folder_create(struct buf *error);
-// Adds the folder's name to the record, writes it, and locks it until the process ends. The lock outlasts an
-// exec. Returns 0 or an errno.
-int dev_folder_claim(const char *folder, json_t *record);
+// Adds the folder's name to the record, writes it, and locks it for as long as `*lock_fd` stays open.
+// Returns 0 or an errno.
+int dev_folder_claim(const char *folder, json_t *record, int *lock_fd);
 // Notes that the node takes clients. Returns 0 or an errno.
 int dev_folder_mark_ready(const char *folder);
 // Safe in a signal handler. What it cannot remove is left to a later sweep.
