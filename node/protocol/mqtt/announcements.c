@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { UNREAD_BYTES_MAX = 128 << 10 };  // An idle worker is woken after so much.
+enum { WAKE_AFTER_BYTES = 128 << 10 };  // An idle worker is woken after so much.
 
 void mqtt_announcements_init(struct mqtt_announcements *all, uint32_t workers)
 {
@@ -27,7 +27,7 @@ bool mqtt_announcements_append(struct mqtt_announcements *all, const Cluster__Co
     atomic_store(&all->last->shared_next, a);
     all->last = a;
     all->recent_bytes += sizeof(*a) + changes.len;
-    const bool must_wake = all->recent_bytes >= UNREAD_BYTES_MAX;
+    const bool must_wake = all->recent_bytes >= WAKE_AFTER_BYTES;
     all->recent_bytes = must_wake ? 0 : all->recent_bytes;
     pthread_mutex_unlock(&all->lock);
     return must_wake;

@@ -138,7 +138,7 @@ static bool is_of_interest(const struct mqtt_service *s, struct span vhost, stru
 bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct queue_publish *m)
 {
     struct mqtt_service *s = service;
-    mqtt_peers_catch_up(s);
+    mqtt_interested_catch_up(s);
     if (map_count(&s->direct.vhosts) == 0 && map_count(&s->peers.interested) == 0) {
         return false;
     }
@@ -354,7 +354,7 @@ void mqtt_direct_publish(void *service, struct span vhost, const struct queue_pu
         mqtt_direct_receive(s, address.node, buf_span(&joined));
         buf_deinit(&joined);
     }
-    mqtt_peers_catch_up(s);
+    mqtt_interested_catch_up(s);
     const uint64_t interests =
         map_count(&s->peers.interested) > 0 ? interests_in(vhost, m->routing_keys[0]) : 0;
     uint32_t pos = 0;

@@ -5,7 +5,7 @@
 #include "node/queue/queue_flush.h"
 #include "node/queue/queue_slow.h"
 
-enum { ANNOUNCE_INTERVAL_MS = 2000, ASK_INTERVAL_MS = 1000, INTEREST_LIFETIME_MS = 60000 };
+enum { ANNOUNCE_INTERVAL_MS = 2000 };
 
 enum {
     VISIT_TIMEOUT_MS = MQTT_ROUND_TIMEOUT_MS - 200,
@@ -437,44 +437,13 @@ static void take_over(struct mqtt_service *s, const struct visit *v)
     }
 }
 
-static void peer_forget(struct mqtt_service *s, uint64_t id)
+void mqtt_peers_ask_for_filters(struct mqtt_service *s, const struct mqtt_peer *peer)
 {
-    struct mqtt_peer *peer = map_remove(&s->peers.interested, id);
-    if (peer) {
-        buf_deinit(&peer->messages);
-        mqtt_filters_deinit(&peer->filters);
-        free(peer);
-    }
-}
-
-static uint64_t asker_of(const Cluster__CourierHead *head)
-{
-    return (uint64_t)head->asking_node << 32 | head->asking_worker;
-}
-
-// A worker that has missed a change asks for all filters. Until it has them, it goes by the interests.
-static void note_filters(struct mqtt_service *s, struct mqtt_peer *peer, const Cluster__CourierHead *head,
-                         struct span changes)
-{
-    if (head->is_whole) {
-        mqtt_filters_load(&peer->filters, head->seed, head->report, changes);
-        peer->has_filters = true;
-        return;
-    }
-    if (peer->has_filters && peer->filters.seed == head->seed &&
-        mqtt_filters_apply(&peer->filters, head->report, changes)) {
-        return;
-    }
-    mqtt_filters_load(&peer->filters, head->seed, head->report, span_str(""));
-    peer->has_filters = false;
-    if (head->seed != 0 && mqtt_now_ns(s) >= peer->ask_at_ns) {
-        const struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FILTERS_WANTED);
-        send_to(s, peer->node_id, peer->worker, &b.head, span_str(""));
-        peer->ask_at_ns = after_ms(s, ASK_INTERVAL_MS);
-        if (s->shared->cluster.worker == 0) {
-            wake_workers(
-                s);  // The others have missed the same, and must not find that out with their next message.
-        }
+    const struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FILTERS_WANTED);
+    send_to(s, peer->node_id, peer->worker, &b.head, span_str(""));
+    // The others have missed the same, and must not find that out with their next message.
+    if (s->shared->cluster.worker == 0) {
+        wake_workers(s);
     }
 }
 
@@ -486,45 +455,6 @@ static void send_filters(struct mqtt_service *s, const Cluster__CourierHead *que
     struct buf all = {0};
     mqtt_filters_put(&s->direct.filters, &all);
     session_relay_send(s->sessions, question->asking_node, question->asking_worker, &b.head, &all);
-}
-
-static void take_filters(struct mqtt_service *s, const Cluster__CourierHead *head, struct span all)
-{
-    struct mqtt_peer *peer = map_get(&s->peers.interested, asker_of(head));
-    if (peer && !peer->has_filters && peer->filters.seed == head->seed &&
-        peer->filters.version <= head->report) {
-        mqtt_filters_load(&peer->filters, head->seed, head->report, all);
-        peer->has_filters = true;
-    }
-}
-
-static void note_interests(struct mqtt_service *s, const struct mqtt_announcement *a)
-{
-    const Cluster__CourierHead *head = &a->head;
-    const struct session_cluster *own = &s->shared->cluster;
-    const uint64_t id = asker_of(head);
-    if (head->value == 0 || (head->asking_node == own->node_id && head->asking_worker == own->worker)) {
-        peer_forget(s, id);
-        return;
-    }
-    struct mqtt_peer *peer = map_get(&s->peers.interested, id);
-    if (!peer) {
-        peer = mem_alloc(sizeof(*peer));
-        *peer = (struct mqtt_peer){.node_id = head->asking_node, .worker = head->asking_worker};
-        mqtt_filters_init(&peer->filters, 0, 0);
-        map_put(&s->peers.interested, id, peer);
-    }
-    peer->incarnation = head->incarnation;
-    peer->interests = peer->announced = head->value;
-    peer->expires_ns = a->at_ns + INTEREST_LIFETIME_MS * NS_PER_MS;
-    note_filters(s, peer, head, a->changes);
-}
-
-void mqtt_peers_catch_up(struct mqtt_service *s)
-{
-    while (mqtt_announcements_advance(&s->node->announcements, &s->peers.position)) {
-        note_interests(s, s->peers.position);
-    }
 }
 
 static void on_welcomed(struct mqtt_round *round)
@@ -656,7 +586,7 @@ static bool is_held(const struct mqtt_service *s, const Cluster__CourierHead *he
     list_each(item, &s->peers.held)
     {
         const Cluster__CourierHead *held = &list_entry(item, struct visit, link)->head;
-        if (held->token == head->token && asker_of(held) == asker_of(head)) {
+        if (held->token == head->token && mqtt_asker_of(held) == mqtt_asker_of(head)) {
             return true;
         }
     }
@@ -706,8 +636,7 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_FILTERS_WANTED) {
         send_filters(s, head);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_FILTERS) {
-        mqtt_peers_catch_up(s);
-        take_filters(s, head, payload);
+        mqtt_interested_take_filters(s, head, payload);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_INTEREST) {
         if (node != s->shared->cluster.node_id) {  // Otherwise this node has it already.
             add_announcement(s, head, payload);
@@ -726,44 +655,16 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
 
 // ---- the turn ----
 
-void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer)
-{
-    Cluster__CourierHead head = CLUSTER__COURIER_HEAD__INIT;
-    head.kind = CLUSTER__COURIER_KIND__MQTT_MESSAGES;
-    head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
-    if (peer->messages_count > 0 &&
-        !session_relay_send(s->sessions, peer->node_id, peer->worker, &head, &peer->messages)) {
-        s->counters[MQTT_COUNT_DROPPED] += peer->messages_count;
-    }
-    peer->messages_count = 0;
-}
-
-// A node that is only silent is remembered, so that its subscribers get messages as soon as it is back.
-static bool has_ended(const struct mqtt_service *s, const struct mqtt_peer *peer)
-{
-    return queue_node_ends_at(s->shared->queues, peer->node_id, peer->incarnation) == 0;
-}
-
 void mqtt_peers_turn(struct mqtt_service *s)
 {
     struct mqtt_peers *p = &s->peers;
     greet(s);
-    mqtt_peers_catch_up(s);
+    mqtt_interested_catch_up(s);
     if (map_count(&p->interested) == 0 && mqtt_peers_next(s) == UINT64_MAX) {
         return;
     }
     const uint64_t now = mqtt_now_ns(s);
-    uint32_t pos = 0;
-    uint64_t id;
-    for (struct mqtt_peer *peer; (peer = map_next(&p->interested, &pos, &id, NULL));) {
-        const bool is_down = queue_node_is_down(s->shared->queues, peer->node_id);
-        if (now >= peer->expires_ns || has_ended(s, peer)) {
-            peer_forget(s, id);
-        } else {
-            peer->interests = is_down ? 0 : peer->announced;
-            mqtt_peer_flush(s, peer);
-        }
-    }
+    mqtt_interested_turn(s, now);
     if (!list_is_empty(&p->by_age)) {
         watch_nodes(s);
     }

@@ -8,7 +8,7 @@
 // not answered since.
 #pragma once
 #include "node/protocol/mqtt/announcements.h"
-#include "node/protocol/mqtt/filters.h"
+#include "node/protocol/mqtt/interested.h"
 #include "node/session/relay.h"
 
 struct mqtt_client;
@@ -28,23 +28,8 @@ struct mqtt_round {
     bool has_down_nodes;  // A node was not asked. Even one that counts as dead may only be cut off.
 };
 
-// Another worker that has direct subscribers (direct.h).
-struct mqtt_peer {
-    uint32_t node_id, worker;
-    uint64_t incarnation;  // Of its node.
-    uint64_t announced;    // Its interests.
-    uint64_t interests;    // The same, but 0 while its node is silent.
-    struct mqtt_filters
-        filters;  // Without `has_filters`, it only tells the newest version that was heard of.
-    bool has_filters;
-    uint64_t ask_at_ns;   // It is not asked for them again before then.
-    uint64_t expires_ns;  // It is forgotten unless it repeats its interests before then.
-    struct buf messages;  // To be sent at the end of the turn.
-    uint32_t messages_count;
-};
-
 struct mqtt_peers {
-    struct map interested;  // Node id and worker -> struct mqtt_peer. Call mqtt_peers_catch_up first.
+    struct map interested;  // Node id and worker -> struct mqtt_peer. Call mqtt_interested_catch_up first.
     struct map rounds;      // Token -> struct mqtt_round
     struct map indexes;     // Node id -> the highest index of the metadata that its direct messages have had.
     struct list by_age;     // The same rounds, oldest first.
@@ -62,10 +47,9 @@ struct mqtt_peers {
 
 void mqtt_peers_init(struct mqtt_service *s);
 void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead *head, struct span payload);
-void mqtt_peers_catch_up(struct mqtt_service *s);  // Reads the new announcements.
 void mqtt_peers_turn(struct mqtt_service *s);
 uint64_t mqtt_peers_next(const struct mqtt_service *s);
-void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer);
+void mqtt_peers_ask_for_filters(struct mqtt_service *s, const struct mqtt_peer *peer);
 bool mqtt_is_first_live_node(struct mqtt_service *s);
 
 // These two run the round of the client's request, and call mqtt_resume when it is over.
