@@ -8,6 +8,8 @@
 // wait for the check of the clocks would add about fifty.
 enum { CHANNEL = 2, PLACEMENT_WAKE_UPS = 20 };
 
+enum { WORKERS = 4, REQUESTS = 100 };
+
 static bool is_caller;
 
 static void consume(struct trial *t, const char *queue, const char *tag)
@@ -86,11 +88,54 @@ START_TEST(a_caller_waits_no_longer_than_another_client)
 }
 END_TEST
 
+// Returns how often the workers of the node run for the requests of a new channel.
+static uint64_t runs_for_requests(struct trial *t)
+{
+    open_channel(t);
+    send_request(t);
+    uint64_t runs = 0;
+    char names[WORKERS][16];
+    for (int worker = 0; worker < WORKERS; worker++) {
+        snprintf(names[worker], sizeof(names[worker]), "worker-%d", worker);
+        runs -= world_thread_runs(fixture.world, 1, names[worker]);
+    }
+    for (int i = 0; i < REQUESTS; i++) {
+        send_request(t);
+    }
+    for (int worker = 0; worker < WORKERS; worker++) {
+        runs += world_thread_runs(fixture.world, 1, names[worker]);
+    }
+    amqp_send_channel_close(&t->peer->out, CHANNEL, &(struct amqp_channel_close){.reply_code = 200});
+    amqp09_await(t->peer, AMQP_CHANNEL_CLOSE_OK_ID, 0);
+    return runs;
+}
+
+START_TEST(the_queue_does_not_wake_the_worker_of_a_caller)
+{
+    fixture_begin(1, "warren.workers = 4");
+    struct trial t = {.row = &(struct wait_row){.is_transient = true}, .kind = ON_SOLO, .queue = "calls"};
+    trial_make_queue(&t, peer_open(DIALECT_AMQP09, 0));
+    world_set_delays(fixture.world, WAKE_NS, WAKE_NS);
+    int spared = 0;
+    for (int worker = 0; worker < WORKERS; worker++) {
+        t.peer = peer_open(DIALECT_AMQP09, 0);
+        is_caller = false;
+        const uint64_t other = runs_for_requests(&t);
+        is_caller = true;
+        spared += runs_for_requests(&t) + REQUESTS / 2 < other;
+    }
+    ck_assert_int_eq(spared, WORKERS - 1);  // One client shares its worker with the queue.
+    buf_deinit(&t.arguments);
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("quiet");
     tcase_set_timeout(tests, 120);
     tcase_add_loop_test(tests, a_caller_waits_no_longer_than_another_client, 0,
                         sizeof(ROWS) / sizeof(ROWS[0]));
+    tcase_add_test(tests, the_queue_does_not_wake_the_worker_of_a_caller);
     return suite_run("quiet answers", tests);
 }
