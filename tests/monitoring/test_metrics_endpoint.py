@@ -97,7 +97,7 @@ def test_bad_requests_are_refused(single, port):
     assert fetch(port, method="DELETE")[0] == 405
     assert fetch(port, "/metrics/detailed?vhost=%FF")[0] == 400
     status, _, body = fetch(port, "/metrics/detailed?queue=(")
-    assert status == 400 and b"not a regular expression" in body
+    assert status == 400 and b"not a valid regular expression: missing closing parenthesis" in body
     Api(single).put(path("queues", "/", "a" * 60 + "!"), {"durable": True})
     status, _, body = fetch(port, "/metrics/detailed?family=queue_metrics&queue=" + quote("^(a+)+$"))
     assert status == 400 and b"takes too long" in body

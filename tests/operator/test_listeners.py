@@ -90,7 +90,7 @@ def test_connection_max_counts_the_whole_node(box):
 
 def test_clients_cannot_take_the_descriptors_of_disk_peers_and_warrenctl():
     conf = "handshake_timeout = 600000\nwarren.wal_file_bytes = 1MiB\n"
-    with Cluster(3, conf, env={"WARREN_WRAP": "prlimit --nofile=264"}) as cluster:
+    with Cluster(3, conf, env={"WARREN_WRAP": "prlimit --nofile=269"}) as cluster:
         early = cluster.connect("n1")
         crowd = [dial(cluster.port("n1")) for _ in range(300)]
         admitted = sum(is_greeted(sock) for sock in crowd)

@@ -210,8 +210,11 @@ END_TEST
 START_TEST(an_empty_get_writes_nothing_and_asks_no_follower)
 {
     struct peer *p = declare_at(1, "quorum", NULL, 0);
-    put_get(p);
-    send_and_wait(p, 20);
+    for (int i = 0; i < 2;
+         i++) {  // The first opens the session through the log, and the second gets a lease.
+        put_get(p);
+        send_and_wait(p, 20);
+    }
     pause_others(1, 200);
     put_get(p);
     send_and_wait(p, SOON_MS);
