@@ -55,7 +55,8 @@ static void put_next_permissions(struct http_request *r)
 {
     enum { VHOSTS_AT_ONCE = 256 };
     json_t *left = json_object_get(r->kept, "permissions"), *failure = json_object_get(r->kept, "failure");
-    if (strcmp(text_at(failure, "cause"), "not_found") == 0) {
+    const char *cause = text_at(failure, "cause");
+    if (strcmp(cause, "not_found") == 0) {
         http_fail(r, 400, "the user was created without some of its permissions: %s",
                   text_at(failure, "error"));
         return;

@@ -253,8 +253,8 @@ bool queue_ahead_has_stopped(struct queue_replica *r)
 static bool make_preview(struct queue_replica *r, struct queue_ahead *a)
 {
     // Enough for several commits, so that the cost of the copy is spread over many deliveries.
-    const uint32_t ready_max =
-        AHEAD_FACTOR * queue_fsm_ahead_max(queue_replica_state(r)) + 2 * LIMIT_CHECKOUT_MESSAGES;
+    const uint32_t bound = queue_fsm_ahead_max(queue_replica_state(r));
+    const uint32_t ready_max = AHEAD_FACTOR * bound + 2 * LIMIT_CHECKOUT_MESSAGES;
     return a->is_wanted && queue_lookahead_begin(&a->look, r, ready_max);
 }
 
