@@ -91,8 +91,8 @@ VARIANTS = {"plain": "Plain", "ttl": "A TTL", "limit": "A length limit", "expira
             "20kB": "20 kB", OTHER_NODE: "Through another node"}
 NODES_ONLY = ("plain", OTHER_NODE)
 USUAL = ("plain", "ttl", "20kB", OTHER_NODE)
-# For each pattern: its description, its variants, and what the bare broker does for the plain one on a classic
-# and on a quorum queue.
+# For each pattern: its description, its variants, and what the bare broker does for the plain one on a
+# classic and on a quorum queue.
 PATTERNS = {
     "declare-publish": ("a declare before each publish", tuple(VARIANTS), Limit(0, 1), Limit(0, 1)),
     # The answer to channel.close waits until the channel's persistent message is stored.
