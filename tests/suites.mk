@@ -99,7 +99,7 @@ test-compose: test-deps
 	@$(PYTEST) -m "" tests/deploy/start_scripts.py tests/deploy/compose.py
 # The manifests under a real kubelet, as root. CHART names a folder with the chart, which is then tested too.
 .PHONY: test-kubernetes
-test-kubernetes: short-test-deps
+test-kubernetes: test-deps
 	@$(SUBMAKE) previous-release programs
 	@WARREN_CHART="$(CHART)" $(PYTEST) -s -m "" tests/deploy/under_kubelet.py $(if $(CHART),tests/deploy/chart_under_kubelet.py)
 test-systems: test-deps
