@@ -61,3 +61,4 @@ def test_the_chart_refuses_a_second_eviction_and_restarts_for_a_setting(kube):
         load.await_progress()
         load.check_that_nothing_is_lost()
     kube.await_healthy(PODS)
+    kube.assert_majority_was_kept()

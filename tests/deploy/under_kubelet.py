@@ -168,6 +168,19 @@ def test_a_replaced_pod_is_ready_although_dns_has_its_old_address(kube):
     await_healthy(kube)
 
 
+def test_a_rollout_that_is_faster_than_dns_keeps_the_majority(kube):
+    """The first two new pods have each other's old address, so the third is all that connects them."""
+    install(kube)
+    await_healthy(kube)
+    with Load(kube) as load:
+        load.await_progress()
+        kube.shell("kubectl rollout restart statefulset/warren; kubectl rollout status statefulset/warren")
+        load.await_progress()
+        load.check_that_nothing_is_lost()
+    await_healthy(kube)
+    kube.assert_majority_was_kept()
+
+
 def test_a_larger_volume_and_a_lost_volume(kube):
     install(kube)
     with Load(kube) as load:

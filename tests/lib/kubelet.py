@@ -67,11 +67,7 @@ def kubernetes():
                 yield folder
         finally:
             node.stdin.close()
-            try:
-                node.wait(120)
-            except subprocess.TimeoutExpired:  # It had not come to reading its input.
-                os.kill(int((folder / "pid").read_text()), 9)
-                node.wait()
+            node.wait(LIMIT_S)
     assert machine_settings() == before
     assert not run("find", "/sys/fs/cgroup", "-ignore_readdir_race", "-name", f"warren-kubernetes-{node.pid}")
 
@@ -173,6 +169,12 @@ class Namespace:
         for pod in pods:
             wait_until(lambda: not findings(pod), f"no finding on {pod}", 180, 1, lambda: findings(pod))
             assert len(self.ask(pod, "cluster_status")["running_nodes"]) == len(pods)
+
+    def assert_majority_was_kept(self):
+        """Since the present pods started."""
+        for pod in self.items("pods"):
+            log = self.kubectl("logs", pod)
+            assert "majority regained" not in log, log
 
     @contextlib.contextmanager
     def cut_off(self, pod):

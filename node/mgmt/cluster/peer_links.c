@@ -2,6 +2,7 @@
 #include "node/mgmt/cluster/peer_links.h"
 #include "node/base/units.h"
 #include "node/cluster/cluster.h"
+#include "node/mgmt/fields.h"
 
 // A bridge is up long before this, so a link that is about to be bridged does not affect readiness.
 #define CUT_OFF_NS (3 * NS_PER_S)
@@ -72,6 +73,53 @@ json_t *peer_links(struct mgmt *c)
         peer_net_each(c->config.cluster->peers, add_link, &l);
     }
     return l.links;
+}
+
+// Whether it is another node, which is up and not about to stop.
+static bool stays(struct mgmt *c, const char *name)
+{
+    const struct broker_node *n = broker_node_find(c->broker, span_str(name));
+    return n && n->node_id != c->config.node_id && !n->is_draining && node_is_up(c, n->node_id);
+}
+
+static bool is_direct(const json_t *link)
+{
+    return strcmp(text_at(link, "state"), "direct") == 0;
+}
+
+static bool has_direct_link(const json_t *links, const char *node, const char *peer)
+{
+    for (size_t i = 0; i < json_array_size(links); i++) {
+        const json_t *link = json_array_get(links, i);
+        if (strcmp(text_at(link, "node"), node) == 0 && strcmp(text_at(link, "peer"), peer) == 0) {
+            return is_direct(link);
+        }
+    }
+    return false;
+}
+
+static bool has_another_bridge(struct mgmt *c, const json_t *links, const char *node, const char *peer)
+{
+    for (size_t i = 0; i < json_array_size(links); i++) {
+        const char *third = text_at(json_array_get(links, i), "node");
+        if (stays(c, third) && has_direct_link(links, third, node) && has_direct_link(links, third, peer)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+json_t *peer_links_need_this_node(struct mgmt *c, const json_t *links)
+{
+    for (size_t i = 0; i < json_array_size(links); i++) {
+        const json_t *link = json_array_get(links, i);
+        const char *node = text_at(link, "node"), *peer = text_at(link, "peer");
+        if (!is_direct(link) && stays(c, node) && stays(c, peer) &&
+            !has_another_bridge(c, links, node, peer)) {
+            return json_sprintf("%s can reach %s only through this node", node, peer);
+        }
+    }
+    return NULL;
 }
 
 struct search {

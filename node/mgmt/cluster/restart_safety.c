@@ -4,6 +4,7 @@
 #include "node/mgmt/cluster/restart_safety.h"
 #include "node/base/copy_meter.h"
 #include "node/base/mem.h"
+#include "node/mgmt/cluster/peer_links.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/health/quorum_critical.h"
@@ -57,9 +58,10 @@ static bool continue_worker(void *ctx)
 static void answer_laggards(void *ctx)
 {
     struct laggards *l = ctx;
-    mgmt_object(l->request, json_pack("{s:I, s:I, s:I}", "queues", l->queues, "bytes_left",
-                                      (json_int_t)l->behind.bytes_left, "bytes_per_s",
-                                      (json_int_t)l->behind.bytes_per_s));
+    mgmt_object(l->request,
+                json_pack("{s:I, s:I, s:I, s:o}", "queues", l->queues, "bytes_left",
+                          (json_int_t)l->behind.bytes_left, "bytes_per_s", (json_int_t)l->behind.bytes_per_s,
+                          "links", peer_links(l->request->mgmt)));
     free(l);
 }
 
@@ -89,12 +91,14 @@ struct safety {
     struct buf obstacle;  // The first that was found.
     json_int_t queues;    // With the next, the sum of the nodes' answers.
     struct catch_up behind;
+    json_t *links;  // Those of all nodes.
 };
 
 static void finish(struct safety *s)
 {
     s->done(s->request, buf_span(&s->obstacle));
     buf_deinit(&s->obstacle);
+    json_decref(s->links);
     free(s);
 }
 
@@ -121,6 +125,7 @@ static void on_laggards(void *ctx, uint32_t node_id, json_t *answer)
         s->queues += queues;
         s->behind.bytes_left += (uint64_t)bytes_left;
         s->behind.bytes_per_s += (uint64_t)bytes_per_s;
+        json_array_extend(s->links, json_object_get(json_object_get(answer, "object"), "links"));
     } else if (s->obstacle.len == 0) {
         buf_printf(&s->obstacle, "%s is not ready: %s", node_name_of(s->request->mgmt, node_id),
                    text_at(answer, "error"));
@@ -138,6 +143,11 @@ static void on_all_laggards(void *ctx)
             copy_put_bytes_left(&s->obstacle, s->behind.bytes_left, s->behind.bytes_per_s);
         }
     }
+    json_t *bridging = peer_links_need_this_node(s->request->mgmt, s->links);
+    if (s->obstacle.len == 0 && bridging) {
+        buf_printf(&s->obstacle, "%s", json_string_value(bridging));
+    }
+    json_decref(bridging);
     finish(s);
 }
 
@@ -164,7 +174,7 @@ static void on_majorities(void *ctx, struct span objection)
 void restart_safety_check(struct mgmt_request *r, restart_safety_fn *done)
 {
     struct safety *s = mem_alloc(sizeof(*s));
-    *s = (struct safety){.request = r, .done = done};
+    *s = (struct safety){.request = r, .done = done, .links = json_array()};
     broker_node_each(r->mgmt->broker, look_at_node, s);
     if (s->obstacle.len > 0) {
         finish(s);

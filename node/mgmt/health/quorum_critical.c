@@ -8,10 +8,11 @@
 // own view counts.
 //
 // A voter that is still catching up cannot take this node's place either. Only a group's leader knows of that, so the
-// verb that waits then asks every node.
+// verb that waits then asks every node. The answers also show whether two other nodes need this one as their bridge.
 #include "node/mgmt/health/quorum_critical.h"
 #include "node/base/copy_meter.h"
 #include "node/base/retry.h"
+#include "node/mgmt/cluster/peer_links.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/fields.h"
 #include "node/base/escape.h"
@@ -34,6 +35,8 @@ struct critical {
     struct buf drained;      // The ids of the other nodes in maintenance mode, as uint32_t.
     struct catch_up behind;  // The sum over the voters that are waited for.
     uint32_t silent;         // A node that is up and has not answered, or 0.
+    json_t *links;           // Those of the nodes that have answered in this round.
+    json_t *bridging;        // A clause about two nodes that need this one as their bridge, or NULL.
     struct retry retry;
     quorum_critical_fn *done;  // With `ctx`, for quorum_critical_check. NULL: the request is answered here.
     void *ctx;
@@ -209,6 +212,9 @@ static json_t *explain(const struct critical *c, struct buf *out)
     if (c->silent != 0) {
         buf_printf(&names, "\nNode %s did not say whether the replicas of its queues have caught up", node_name_of(r->mgmt, c->silent));
     }
+    if (c->bridging) {
+        buf_printf(&names, "\nNode %s", json_string_value(c->bridging));
+    }
     *out = names;
     return n.queues;
 }
@@ -235,6 +241,7 @@ static void timer_closed(uv_handle_t *h)
 static void end(struct critical *c)
 {
     buf_deinit(&c->drained);
+    json_decref(c->bridging);
     if (c->is_waiting) {
         uv_close((uv_handle_t *)&c->timer, timer_closed);
     } else {
@@ -263,6 +270,8 @@ static void report_progress(const struct critical *c)
         request_progress(c->request, "Waiting for %u queues that would lose their majority%.*s", c->count,
                          SPAN_TEXT(buf_span(&nodes)));
         buf_deinit(&nodes);
+    } else if (c->bridging) {
+        request_progress(c->request, "Waiting because %s", json_string_value(c->bridging));
     } else {
         request_progress(c->request, "Waiting for an answer from %s", node_name_of(c->request->mgmt, c->silent));
     }
@@ -272,14 +281,15 @@ static void finish(void *arg)
 {
     struct critical *c = arg;
     struct mgmt_request *r = c->request;
+    const bool may_stop = c->count == 0 && c->silent == 0 && !c->bridging;
     if (c->done) {
         struct buf objection = {0};
-        if (c->count > 0 || c->silent != 0) {
+        if (!may_stop) {
             json_decref(explain(c, &objection));
         }
         c->done(c->ctx, buf_span(&objection));
         buf_deinit(&objection);
-    } else if (c->count == 0 && c->silent == 0) {
+    } else if (may_stop) {
         char text[400];
         snprintf(text, sizeof(text), "Node %s reported no queues with minimum quorum", r->mgmt->config.node_name);
         mgmt_ok(r, text);
@@ -306,6 +316,15 @@ static void on_catch_ups(void *ctx, uint32_t node_id, json_t *answer)
     c->count += (uint32_t)count_or(found, "more", 0);
     c->behind.bytes_left += count_or(found, "bytes_left", 0);
     c->behind.bytes_per_s += count_or(found, "bytes_per_s", 0);
+    json_array_extend(c->links, json_object_get(found, "links"));
+}
+
+static void on_all_catch_ups(void *arg)
+{
+    struct critical *c = arg;
+    c->bridging = peer_links_need_this_node(c->request->mgmt, c->links);
+    json_decref(c->links);
+    finish(c);
 }
 
 static void ask_leaders(void *arg)
@@ -320,7 +339,8 @@ static void ask_leaders(void *arg)
                                 json_sprintf("%u", mgmt->config.node_id), "options");
     // The last round must end before the request does, or the caller would not learn the cause.
     const uint32_t timeout_ms = min_u32(NODE_TIMEOUT_MS, request_left_ms(c->request) + LAST_ROUND_MS);
-    mgmt_ask_all(mgmt, request, timeout_ms, on_catch_ups, finish, c);
+    c->links = json_array();
+    mgmt_ask_all(mgmt, request, timeout_ms, on_catch_ups, on_all_catch_ups, c);
 }
 
 static void look(void *arg)
@@ -345,6 +365,8 @@ static void begin(struct critical *c)
     broker_node_each(mgmt->broker, count_node, &nodes);
     c->worker = c->count = c->silent = 0;
     c->behind = (struct catch_up){0};
+    json_decref(c->bridging);
+    c->bridging = NULL;
     c->leaving = mgmt->config.node_id;
     find_drained(c);
     const bool passes = nodes < 2 || (!c->done && mgmt->config.is_draining(mgmt->config.ctx));
@@ -423,8 +445,9 @@ static void answer_catch_ups(void *ctx)
         json_array_append_new(groups, json_integer((json_int_t)c->groups[i]));
     }
     const json_int_t more = (json_int_t)(c->count - json_array_size(groups));
-    mgmt_object(c->request, json_pack("{s:o, s:I, s:I, s:I}", "groups", groups, "more", more, "bytes_left",
-                                      (json_int_t)c->behind.bytes_left, "bytes_per_s", (json_int_t)c->behind.bytes_per_s));
+    mgmt_object(c->request, json_pack("{s:o, s:I, s:I, s:I, s:o}", "groups", groups, "more", more, "bytes_left",
+                                      (json_int_t)c->behind.bytes_left, "bytes_per_s", (json_int_t)c->behind.bytes_per_s,
+                                      "links", peer_links(c->request->mgmt)));
     buf_deinit(&c->drained);
     free(c);
 }

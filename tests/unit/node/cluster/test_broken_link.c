@@ -2,6 +2,7 @@
 // What publishers and operators see while links between nodes are broken, with the deadlines of the manual.
 // links: world
 #include "node/base/minmax.h"
+#include "node/mgmt/fields.h"
 #include "tests/unit/node/protocol_fixture.h"
 #include "tests/unit/parts.h"
 
@@ -246,6 +247,44 @@ START_TEST(the_death_of_a_bridged_node_is_known_at_once)
     wait_ms(7000);
     publish_for(STEP_MS);
     ck_assert_uint_eq(s->acked, 2);
+}
+END_TEST
+
+// Returns what the check that comes before a stop has against it. It is valid until the next call.
+static const char *objection_to_stop(uint32_t node, int check)
+{
+    static char text[500];
+    json_t *request = check == 0   ? world_request("await_online_quorum_plus_one", NULL)
+                      : check == 1 ? world_request("drain", "--when-safe", NULL)
+                                   : world_request("restart_check", NULL);
+    json_object_set_new(json_object_get(request, "options"), "timeout", json_string("3"));
+    json_t *answer = run(node, request);
+    snprintf(text, sizeof(text), "%s%s", text_at(answer, "error"),
+             text_at(json_object_get(answer, "object"), "reason"));
+    json_decref(answer);
+    return text;
+}
+
+// So it is for two pods that were replaced one after the other, while DNS has their old addresses.
+START_TEST(the_only_possible_bridge_does_not_stop)
+{
+    begin(3, 2, false);
+    inject(WORLD_BROKEN_LINK, 2, 3, 20000);
+    wait_ms(3000);
+    ck_assert_ptr_nonnull(strstr(objection_to_stop(1, _i), "n2@n2 can reach n3@n3 only through this node"));
+    ck_assert(is_ready(1));
+    ck_assert_str_eq(objection_to_stop(2, 0), "");
+    wait_ms(25000);
+    ck_assert_str_eq(objection_to_stop(1, _i), "");
+}
+END_TEST
+
+START_TEST(a_bridge_may_stop_if_another_can_take_over)
+{
+    begin(5, 2, false);
+    inject(WORLD_BROKEN_LINK, 2, 3, LONG_MS);
+    wait_ms(3000);
+    ck_assert_str_eq(objection_to_stop((uint32_t)(link_field(3, 2, "via")[1] - '0'), _i), "");
 }
 END_TEST
 
@@ -740,6 +779,8 @@ int main(void)
     tcase_add_loop_test(quick, a_link_that_keeps_breaking_stays_bridged, 0, 2);
     tcase_add_loop_test(quick, the_death_of_a_bridged_node_is_known_at_once, 0, 2);
     tcase_add_loop_test(quick, another_bridge_takes_over_from_one_that_fails, 0, 6);
+    tcase_add_loop_test(quick, the_only_possible_bridge_does_not_stop, 0, 3);
+    tcase_add_loop_test(quick, a_bridge_may_stop_if_another_can_take_over, 0, 3);
     tcase_add_test(quick, a_bridge_has_only_one_hop);
     tcase_add_loop_test(quick, a_node_that_was_only_away_is_not_bridged, 0, 4);
     tcase_add_loop_test(quick, a_node_starts_across_a_broken_link_whichever_node_leads, 0, 6);
