@@ -112,6 +112,7 @@ def test_a_diff_shows_old_and_new_values_and_what_only_the_cluster_has(single):
 
 @pytest.mark.parametrize("content, text", [
     (b"{", "cannot be read"), (b'{"name": "a package"}', "no section"), ({"policies": []}, "names no vhost"),
+    ({"queues": [queue("there")], "polices": [policy("p", "^q", {"max-length": 1})]}, "'polices' is no section"),
     ({"queues": [queue("q", {"x-max-length": 1}), queue("q", {"x-max-length": 2})]}, "an earlier entry"),
     ({"queues": [queue("fine"), queue("there", {"x-max-length": "ten"})]}, "queue 'there'"),
     ({"queues": [queue("fine"), queue("there", {"x-delayed-retry-type": "never"})]}, "queue 'there'"),
@@ -268,6 +269,19 @@ def test_pruning_leaves_what_the_file_does_not_own(single):
         ("amq.direct", "q", ""), ("fleeting", "q", ""), ("other", "q", ""), ("x", "foreign", ""),
         ("x", "q", "wanted")]
     assert len(left["policies"]) == 1 and len(left["exchanges"]) == 3
+
+
+@pytest.mark.parametrize("misspelt", [binding("x", "qq", "new"), binding("xx", "q", "new")])
+def test_no_binding_is_pruned_if_one_of_the_file_cannot_be_made(single, misspelt):
+    file = {"exchanges": [exchange("x")], "queues": [queue("q")], "bindings": [binding("x", "q", "old")]}
+    run(single, "apply", file)
+    before = export(single)
+    mistaken = {**file, "bindings": [misspelt]}
+    for words in ["--prune"], ["--prune", "--dry-run"]:
+        assert "does not exist" in run(single, "apply", mistaken, *words, code=65).stderr
+    assert export(single) == before
+    assert [row["action"] for row in diff(single, mistaken)] == ["skip", "prune"]
+    run(single, "apply", {**file, "bindings": [*file["bindings"], misspelt], "comment": "text"}, "--prune")
 
 
 def test_an_export_differs_in_nothing_while_temporary_objects_come_and_go(single):

@@ -53,6 +53,8 @@ void definitions_set_section(json_t *document, enum definitions_section section,
 MUST_USE bool definitions_prepare(json_t *document, const char *vhost, json_t *warnings, struct buf *why);
 // The same for the definitions of a backup, whose queues stay as they are.
 MUST_USE bool definitions_prepare_backup(json_t *document, json_t *warnings, struct buf *why);
+// Whether a file may have this key at its top level.
+bool definitions_is_known_key(const char *key);
 // Whether an entry of the section of parameters defines links. A link declares the queues that it misses and
 // moves messages at once, so these entries are written after everything else.
 bool definitions_is_link(json_t *parameter);

@@ -168,17 +168,22 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
 
 // ---- preparing ----
 
+bool definitions_is_known_key(const char *key)
+{
+    bool is_known = mgmt_has_word(informative_keys, key);
+    for (int s = 0; s < SECTIONS; s++) {
+        is_known |= strcmp(key, definitions_sections[s].key) == 0;
+    }
+    return is_known;
+}
+
 static void warn_of_unknown_keys(json_t *document, json_t *warnings)
 {
     const char *key;
     json_t *value;
     json_object_foreach(document, key, value)
     {
-        bool is_known = mgmt_has_word(informative_keys, key);
-        for (int s = 0; s < SECTIONS; s++) {
-            is_known |= strcmp(key, definitions_sections[s].key) == 0;
-        }
-        if (!is_known) {
+        if (!definitions_is_known_key(key)) {
             json_array_append_new(warnings, json_sprintf("'%s' is no section of a definitions file", key));
         }
     }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/definitions/drift.h"
+#include "node/base/escape.h"
 #include "node/broker/policies/announced_version.h"
 #include "node/broker/routing/session_queues.h"
 #include "node/mgmt/definitions/definitions_diff.h"
@@ -224,10 +225,28 @@ static bool check_scope(const struct search *search)
     return false;
 }
 
+// An import only warns. A diff would report no difference for all that a misspelt section holds.
+static bool check_section_names(struct definitions_input *in)
+{
+    const char *key;
+    json_t *value;
+    json_object_foreach(in->document, key, value)
+    {
+        if (json_is_array(value) && !definitions_is_known_key(key)) {
+            buf_printf(&in->why, "'%s' is no section of a definitions file", escape_name(span_str(key)).text);
+            return false;
+        }
+    }
+    return true;
+}
+
 static bool read_file(struct search *search)
 {
     if (json_object_size(search->in->given) == 0) {
         buf_printf(&search->in->why, "the file has no section of definitions, such as 'queues'");
+        return false;
+    }
+    if (!check_section_names(search->in)) {
         return false;
     }
     move_policy_parameters(search->in->document);

@@ -170,16 +170,28 @@ static enum definitions_section section_of(json_t *finding)
     return s;
 }
 
+// A binding with a misspelt end may be meant to replace one that goes, whose messages would then have no
+// route.
+static bool forbids_pruning(const struct drift *drift, json_t *finding)
+{
+    return json_object_get(finding, "skipped") && section_of(finding) == SECTION_BINDINGS &&
+           !flag_at(json_object_get(finding, "entry"), DRIFT_IS_TEMPORARY) &&
+           json_array_size(json_object_get(drift->pruned, "bindings")) > 0;
+}
+
 // A refused entry may have a secret where no filter expects one, so none of its values is shown.
-static void add_failures(struct drift_report *report, json_t *findings)
+static void add_failures(struct drift_report *report, const struct drift *drift, json_t *findings)
 {
     for (size_t i = 0; i < json_array_size(findings); i++) {
         json_t *finding = json_array_get(findings, i), *entry = json_object_get(finding, "entry");
-        if (json_object_get(finding, "unsupported")) {
+        const bool is_unsupported = json_object_get(finding, "unsupported") != NULL;
+        if (is_unsupported || forbids_pruning(drift, finding)) {
             json_t *difference = difference_of(section_of(finding), entry, "fail", NULL);
             struct buf line = {0};
             put_subject(&line, section_of(finding), difference);
-            buf_printf(&line, ": %s", text_at(finding, "unsupported"));
+            buf_printf(
+                &line, ": %s%s", text_at(finding, is_unsupported ? "unsupported" : "skipped"),
+                is_unsupported ? "" : ", and --prune would remove bindings that it may be meant to replace");
             json_array_append_new(report->failures, string_of(&line));
             json_decref(difference);
         }
@@ -318,7 +330,7 @@ struct drift_report drift_report_of(const struct planning *p, bool lists_tempora
     struct drift_report report = {.object = json_pack("{s:s, s:[]}", "result", "ok", "differences"),
                                   .rows = json_array(),
                                   .failures = json_array()};
-    add_failures(&report, p->findings);
+    add_failures(&report, &p->drift, p->findings);
     if (json_array_size(report.failures) > 0) {
         return report;
     }
