@@ -254,9 +254,8 @@ END_TEST
 static const char *objection_to_stop(uint32_t node, int check)
 {
     static char text[500];
-    json_t *request = check == 0   ? world_request("await_online_quorum_plus_one", NULL)
-                      : check == 1 ? world_request("drain", "--when-safe", NULL)
-                                   : world_request("restart_check", NULL);
+    static const char *const verbs[] = {"await_online_quorum_plus_one", "drain", "restart_check"};
+    json_t *request = world_request(verbs[check], check == 1 ? "--when-safe" : NULL, NULL);
     json_object_set_new(json_object_get(request, "options"), "timeout", json_string("3"));
     json_t *answer = run(node, request);
     snprintf(text, sizeof(text), "%s%s", text_at(answer, "error"),
@@ -265,7 +264,6 @@ static const char *objection_to_stop(uint32_t node, int check)
     return text;
 }
 
-// So it is for two pods that were replaced one after the other, while DNS has their old addresses.
 START_TEST(the_only_possible_bridge_does_not_stop)
 {
     begin(3, 2, false);
