@@ -60,8 +60,8 @@ void publisher_share(struct publisher *p)
 {
     if (!p->is_sharing) {
         p->is_sharing = true;
-        p->has_own_leftovers =
-            p->extension == &publisher_plain;  // Other owners may also consume through them.
+        // Other owners may also consume through their sessions.
+        p->has_own_leftovers = p->extension == &publisher_plain;
         p->routes_generation++;
     }
 }
