@@ -54,9 +54,13 @@ def subscribe(client, filters, **properties):
     return list(client.expect(SUBACK).payload)
 
 
-def unsubscribe(client, names):
+def send_unsubscribe(client, names):
     body = b"".join(map(text, names))
     client.send(UNSUBSCRIBE, struct.pack(">H", client.next_id()) + client.properties({}) + body, 2)
+
+
+def unsubscribe(client, names):
+    send_unsubscribe(client, names)
     return list(client.expect(UNSUBACK).payload)
 
 
@@ -154,6 +158,41 @@ def test_a_filter_keeps_the_binding_that_another_with_its_key_leaves_in_the_same
         assert client.receive().topic == "key/a"
 
 
+@pytest.mark.parametrize("qos", [0, 1])
+def test_an_unsubscribe_removes_a_binding_that_has_outlasted_its_subscription(single, qos):
+    """A node that crashes in the middle of a request leaves such a binding."""
+    client_id = f"outlasted{qos}"
+    with connect(single, client_id, **LASTING) as client, connect(single) as publisher:
+        assert subscribe(client, [(f"{client_id}/kept", 0), (f"{client_id}/+/c", 1)]) == [0, 1]
+        for key in ("kept", "left"):
+            target = f"bindings/%2F/e/amq.topic/q/mqtt-subscription-{client_id}qos{qos}"
+            Api(single).expect(201, "POST", target, {"routing_key": f"{client_id}.{key}.#"})
+        names = [f"{client_id}/{end}" for end in ("left/#", "kept/#", "left/#", "*/c")]
+        assert unsubscribe(client, names) == [NO_SUBSCRIPTION] * 4
+        assert bindings(single, client_id) == [("qos0", f"{client_id}.kept"), ("qos1", f"{client_id}.*.c")]
+        assert publisher.publish(f"{client_id}/left") == NO_SUBSCRIBER
+        assert publisher.publish(f"{client_id}/kept") == 0
+        assert client.receive().topic == f"{client_id}/kept"
+
+
+@pytest.mark.parametrize("prefix", ["", "$share/g/"], ids=["own", "shared"])
+def test_an_unsubscribe_that_is_repeated_after_a_takeover_leaves_nothing(cluster, prefix):
+    client_id = f"repeated{len(prefix)}"
+    names = [f"{prefix}{client_id}/{n}" for n in range(5)]
+
+    def is_nothing_routed():
+        rows = Api(cluster).get("exchanges/%2F/amq.topic/bindings/source")
+        return not any(row["routing_key"].startswith(client_id) for row in rows)
+
+    for _ in range(10):
+        with connect(cluster, client_id, **LASTING) as first:
+            assert subscribe(first, [(name, 1) for name in names]) == [1] * len(names)
+            send_unsubscribe(first, names)
+            with connect(cluster, client_id, **LASTING) as second:
+                assert set(unsubscribe(second, names)) <= {0, NO_SUBSCRIPTION}
+        wait_until(is_nothing_routed, "the bindings to go")
+
+
 @pytest.mark.parametrize("session", [{}, LASTING], ids=["clean", "persistent"])
 def test_topics_keep_their_order_while_many_filters_change_their_qos(cluster, session):
     client_id = f"order{len(session)}"
@@ -194,7 +233,8 @@ def wake_ups(pid):
     """Of each worker thread."""
     counts = {}
     for task in Path(f"/proc/{pid}/task").iterdir():
-        status = dict(line.split(":\t", 1) for line in (task / "status").read_text().splitlines() if ":\t" in line)
+        lines = (task / "status").read_text().splitlines()
+        status = dict(line.split(":\t", 1) for line in lines if ":\t" in line)
         if status["Name"].startswith("worker"):
             counts[task.name] = int(status["voluntary_ctxt_switches"])
     return counts

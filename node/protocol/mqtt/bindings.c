@@ -261,12 +261,15 @@ static void look_at_binding(void *ctx, const struct broker_binding *binding)
     }
 }
 
-static bool find_stale(struct mqtt_client *c, const struct mqtt_terms *t, struct broker_binding *out)
+// Looks in the session's queues from that for `qos` upwards.
+static bool find_stale_from(struct mqtt_client *c, const struct mqtt_terms *t, uint8_t qos,
+                            struct broker_binding *out)
 {
     const struct mqtt_terms other = mqtt_with_other_key(t);
     struct mqtt_key_storage storage[2];
     struct stale_search search = {.client = c,
                                   .filter = t->filter,
+                                  .qos = qos,
                                   .keys = {mqtt_binding_key(c->service, t, &storage[0]),
                                            mqtt_binding_key(c->service, &other, &storage[1])}};
     for (; search.qos < MQTT_SESSION_QUEUES; search.qos++) {
@@ -279,6 +282,11 @@ static bool find_stale(struct mqtt_client *c, const struct mqtt_terms *t, struct
     }
     *out = search.found;
     return search.is_found;
+}
+
+static bool find_stale(struct mqtt_client *c, const struct mqtt_terms *t, struct broker_binding *out)
+{
+    return find_stale_from(c, t, 0, out);
 }
 
 bool mqtt_start_binding(struct mqtt_client *c, const struct mqtt_terms *t, bool is_move,
@@ -297,6 +305,12 @@ bool mqtt_has_stale_binding(struct mqtt_client *c, const struct mqtt_terms *t)
 {
     struct broker_binding binding;
     return find_stale(c, t, &binding);
+}
+
+enum mqtt_way mqtt_stale_way(struct mqtt_client *c, const struct mqtt_terms *t)
+{
+    struct broker_binding binding;
+    return find_stale_from(c, t, 1, &binding) ? MQTT_BY_QUEUE_1 : MQTT_BY_QUEUE_0;
 }
 
 // The broker does this in its own name, because the key may be one that the user is not allowed.

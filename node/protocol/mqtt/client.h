@@ -208,8 +208,8 @@ void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p);
 void mqtt_handle_filters(struct mqtt_client *c);  // The request is a SUBSCRIBE or an UNSUBSCRIBE.
 // Replaces the reason code that a filter has been given in advance.
 void mqtt_request_refuse(struct mqtt_client *c, size_t reason_at, uint8_t reason);
-void mqtt_request_charge(
-    struct mqtt_client *c);  // Call it when its batch or its joins have changed in number.
+// Call it when the request's batch or its joins have changed in number.
+void mqtt_request_charge(struct mqtt_client *c);
 // Whether the client may have the subscription and, unless it is direct, its binding.
 bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms *t, bool is_direct);
 // Makes sure that the client consumes from the subscription's queue. Returns false if it cannot.
@@ -244,6 +244,8 @@ MUST_USE bool mqtt_start_binding(struct mqtt_client *c, const struct mqtt_terms 
 bool mqtt_needs_binding(struct mqtt_client *c, const struct mqtt_terms *t);
 // A binding is stale if it has a key of that filter and no subscription of the session needs it.
 bool mqtt_has_stale_binding(struct mqtt_client *c, const struct mqtt_terms *t);
+// If there is one, the way on which it brings messages.
+enum mqtt_way mqtt_stale_way(struct mqtt_client *c, const struct mqtt_terms *t);
 // Asks the broker to remove one. Returns false if there is none, or if the session has been taken over.
 MUST_USE bool mqtt_start_unbinding(struct mqtt_client *c, const struct mqtt_terms *t,
                                    struct topology_call *call, topology_done_fn *done);

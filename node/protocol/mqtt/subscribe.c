@@ -293,11 +293,34 @@ static void subscribe(struct mqtt_client *c)
     }
 }
 
+// A request that a takeover or a crash has cut short can leave a binding without its subscription. The client
+// has had no answer, and its next UNSUBSCRIBE removes the binding. Each search for one gets its own turn.
+static void unsubscribe_unknown(struct mqtt_client *c)
+{
+    struct mqtt_request *r = c->request;
+    const struct mqtt_terms *t = &r->terms;
+    if (mqtt_filter_is_shared(t->filter) || !mqtt_has_stale_binding(c, t)) {
+        buf_u8(&r->reasons, MQTT_NO_SUBSCRIPTION);
+        mqtt_yield(c, next_filter);
+        return;
+    }
+    const struct mqtt_filter_change change = {
+        .kind = MQTT_CHANGE_UNSUBSCRIBE, .way = mqtt_stale_way(c, t), .terms = *t};
+    if (!mqtt_batch_takes(c, &change)) {
+        mqtt_batch_apply(c, unsubscribe_unknown);
+        return;
+    }
+    mqtt_ways_unsubscribe(c, t->filter, change.way);
+    mqtt_batch_add(c, &change);
+    mqtt_request_refuse(c, r->reasons.len - 1, MQTT_NO_SUBSCRIPTION);
+    mqtt_yield(c, next_filter);
+}
+
 static void unsubscribe(struct mqtt_client *c)
 {
     struct mqtt_subscription *sub = mqtt_subscription_find(c, c->request->terms.filter);
     if (!sub) {
-        answer_filter(c, MQTT_NO_SUBSCRIPTION);
+        unsubscribe_unknown(c);
         return;
     }
     const bool is_shared = mqtt_filter_is_shared(sub->terms.filter);
@@ -311,7 +334,7 @@ static void unsubscribe(struct mqtt_client *c)
     }
     c->request->has_direct |= sub->node != NULL;
     if (!is_shared) {
-        mqtt_ways_unsubscribe(sub);
+        mqtt_ways_unsubscribe(c, change.terms.filter, change.way);
     }
     mqtt_subscription_free(sub);
     if (change.left) {

@@ -146,11 +146,9 @@ unsigned mqtt_ways_subscribe(struct mqtt_client *c, struct span filter, enum mqt
     return (overlapping | c->ways.leftover | (former != 0 ? MQTT_WAY(way) : 0)) & queues;
 }
 
-void mqtt_ways_unsubscribe(const struct mqtt_subscription *sub)
+void mqtt_ways_unsubscribe(struct mqtt_client *c, struct span filter, enum mqtt_way way)
 {
-    struct mqtt_client *c = sub->client;
-    const enum mqtt_way way = mqtt_way_of(sub);
-    const unsigned next = overlapping_ways(c, sub->terms.filter, ways_below(way));
+    const unsigned next = overlapping_ways(c, filter, ways_below(way));
     if (next != 0) {
         mqtt_backlogs_open(c, MQTT_WAY(way));
         c->outbox->changed_ways |= MQTT_WAY(way);

@@ -35,13 +35,13 @@ void mqtt_ways_note_backlogs(struct mqtt_client *c, unsigned ways);
 void mqtt_ways_note_unknown_binding(struct mqtt_client *c);
 
 enum mqtt_way mqtt_way_of(const struct mqtt_subscription *sub);  // It must not be shared.
-bool mqtt_filters_may_overlap(struct span a,
-                              struct span b);  // Whether their bindings can bring the same topic.
+// Whether their bindings can bring the same topic.
+bool mqtt_filters_may_overlap(struct span a, struct span b);
 
 // These open the backlogs that a change needs, before it is made. The subscription is not shared. The first
 // returns the ways on which messages for the filter may wait.
 unsigned mqtt_ways_subscribe(struct mqtt_client *c, struct span filter, enum mqtt_way way);
-void mqtt_ways_unsubscribe(const struct mqtt_subscription *sub);
+void mqtt_ways_unsubscribe(struct mqtt_client *c, struct span filter, enum mqtt_way way);
 void mqtt_ways_narrow(void *service, struct broker_route *route);  // For struct session_relay.
 
 // ---- old_copies.c ----

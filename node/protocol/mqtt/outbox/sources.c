@@ -268,7 +268,9 @@ void mqtt_sources_end(struct mqtt_client *c, bool keeps_own)
     uint32_t pos = 0;
     for (struct mqtt_source *source; (source = map_next(&c->sources.all, &pos, NULL, NULL));) {
         if (source->shared || !keeps_own) {
-            mqtt_source_end(source, QUEUE_END_DISCONNECTED, !mqtt_session_outlasts_connection(c));
+            const bool is_unsubscribed = source->way == MQTT_BY_SHARED_QUEUE && !source->shared;
+            mqtt_source_end(source, QUEUE_END_DISCONNECTED,
+                            is_unsubscribed || !mqtt_session_outlasts_connection(c));
         }
     }
 }

@@ -402,6 +402,7 @@ static bool end_lasting_session(struct mqtt_client *c)
     if (is_will_due && !s->is_stopping && !mqtt_wills_must_wait(s, c->session.vhost_name)) {
         change.will = buf_span(&state->will);
     }
+    change.is_unsubscribing = c->request && c->request->packet.type == MQTT_UNSUBSCRIBE;
     record.offline_since_ms = mqtt_time_ms(s);
     save(c, change, record);
     return false;

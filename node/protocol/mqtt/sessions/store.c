@@ -318,7 +318,7 @@ void mqtt_session_queue_delete(struct mqtt_service *s, struct broker_vhost *v, c
 
 struct session_write {
     struct mqtt_service *service;
-    struct buf left;  // The payload that is replaced, if its shared subscriptions end.
+    struct buf left;  // The payload that is replaced, if shared subscriptions of it end.
     struct mqtt_will *will;
     meta_done_fn *done;
     void *ctx;
@@ -412,7 +412,7 @@ void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change
 {
     struct session_write *w = mem_alloc(sizeof(*w));
     *w = (struct session_write){.service = s, .done = done, .ctx = ctx};
-    if (change->old && change->leaves_shared_queues) {
+    if (change->old && (change->leaves_shared_queues || change->is_unsubscribing)) {
         buf_span_bytes(&w->left, change->old->payload);
     }
     struct meta_command command;

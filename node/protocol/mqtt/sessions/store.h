@@ -109,6 +109,8 @@ struct mqtt_session_change {
     // old session out of its shared subscriptions.
     struct span will;
     bool leaves_shared_queues;
+    // The session goes on, but an unfinished request may have ended shared subscriptions of the old record.
+    bool is_unsubscribing;
     bool is_answered;  // As for mqtt_store_submit_answered. A new record and a retained will always are.
 };
 void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change *change, meta_done_fn *done,
