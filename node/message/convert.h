@@ -6,6 +6,8 @@
 #pragma once
 #include "node/base/buf.h"
 
+struct content_properties;
+
 // The parts of a message that a conversion reads and writes. All spans are borrowed.
 struct convert_message {
     struct span exchange, routing_key;
@@ -18,9 +20,10 @@ struct convert_message {
 // copied. The properties must have been checked. Returns true, and sets `filter_value`, if the message has
 // the header x-stream-filter-value.
 bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value);
-// The same, with the annotation CONVERT_ORIGINAL, unless its encoded value `original` is empty.
-bool convert_to_amqp10_with(const struct convert_message *m, struct span original, struct buf *head,
-                            struct span *filter_value);
+// The same for a message whose properties have been read. It gets the annotation CONVERT_ORIGINAL, unless its
+// encoded value `original` is empty.
+bool convert_to_amqp10_with(const struct convert_message *m, const struct content_properties *p,
+                            struct span original, struct buf *head, struct span *filter_value);
 
 // Holds the result of a conversion until the next one. It starts zeroed.
 struct convert_buffers {

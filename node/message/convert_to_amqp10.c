@@ -199,30 +199,30 @@ static bool has_encoded_body(const struct convert_message *m, const struct conte
 
 bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value)
 {
-    return convert_to_amqp10_with(m, span_of(NULL, 0), head, filter_value);
-}
-
-bool convert_to_amqp10_with(const struct convert_message *m, struct span original, struct buf *head,
-                            struct span *filter_value)
-{
     struct content_properties p;
     message_properties_of(m->header, &p);
-    const struct packed_sections packed = packed_sections_of(&p);
-    put_header(head, &p);
-    put_annotations(head, m, &p, original, &packed);
+    return convert_to_amqp10_with(m, &p, span_of(NULL, 0), head, filter_value);
+}
+
+bool convert_to_amqp10_with(const struct convert_message *m, const struct content_properties *p,
+                            struct span original, struct buf *head, struct span *filter_value)
+{
+    const struct packed_sections packed = packed_sections_of(p);
+    put_header(head, p);
+    put_annotations(head, m, p, original, &packed);
     if (packed.properties.len > 0) {
         buf_span_bytes(head, packed.properties);
-    } else if (p.flags & ~(PROPERTY_HEADERS | PROPERTY_DELIVERY_MODE)) {
-        put_properties(head, &p);
+    } else if (p->flags & ~(PROPERTY_HEADERS | PROPERTY_DELIVERY_MODE)) {
+        put_properties(head, p);
     }
     if (packed.application_properties.len > 0) {
         buf_span_bytes(head, packed.application_properties);
-    } else if (p.headers.len > 0) {
-        convert_put_application_properties(head, p.headers);
+    } else if (p->headers.len > 0) {
+        convert_put_application_properties(head, p->headers);
     }
-    if (!has_encoded_body(m, &p)) {
+    if (!has_encoded_body(m, p)) {
         amqp10_put_descriptor(head, AMQP10_DATA);
         amqp10_put_length(head, AMQP10_BINARY, m->body.len + m->body_more.len);
     }
-    return p.headers.len > 0 && table_find_string(p.headers, "x-stream-filter-value", filter_value);
+    return p->headers.len > 0 && table_find_string(p->headers, "x-stream-filter-value", filter_value);
 }

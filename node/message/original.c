@@ -124,20 +124,25 @@ static bool is_exact_expiration(struct span text)
     return convert_parse_uint(text).type == AMQP10_UINT && (text.len == 1 || text.ptr[0] != '0');
 }
 
-bool original_is_needed(const struct content_properties *p)
+static bool are_exact_headers(struct span table)
 {
-    if ((p->flags & PROPERTY_CLUSTER_ID) || p->timestamp > CONVERT_SECONDS_MAX ||
-        ((p->flags & PROPERTY_DELIVERY_MODE) && p->delivery_mode != 1 && p->delivery_mode != 2) ||
-        ((p->flags & PROPERTY_EXPIRATION) && !is_exact_expiration(p->expiration)) ||
-        !is_exact_id(p->message_id) || !is_exact_id(p->correlation_id) || !convert_is_text(p->user_id)) {
-        return true;
-    }
-    struct table_reader headers = table_reader_of(p->headers);
+    struct table_reader headers = table_reader_of(table);
     struct span key;
     for (struct table_value value; table_next(&headers, &key, &value);) {
         if (!is_exact_header(key, &value)) {
-            return true;
+            return false;
         }
     }
-    return false;
+    return true;
+}
+
+bool original_is_needed(const struct content_properties *p)
+{
+    return (p->flags & PROPERTY_CLUSTER_ID) || p->timestamp > CONVERT_SECONDS_MAX ||
+           ((p->flags & PROPERTY_DELIVERY_MODE) && p->delivery_mode != 1 && p->delivery_mode != 2) ||
+           ((p->flags & PROPERTY_EXPIRATION) && !is_exact_expiration(p->expiration)) ||
+           ((p->flags & PROPERTY_MESSAGE_ID) && !is_exact_id(p->message_id)) ||
+           ((p->flags & PROPERTY_CORRELATION_ID) && !is_exact_id(p->correlation_id)) ||
+           ((p->flags & PROPERTY_USER_ID) && !convert_is_text(p->user_id)) ||
+           (p->headers.len > 0 && !are_exact_headers(p->headers));
 }

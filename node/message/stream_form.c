@@ -136,21 +136,20 @@ static void put_amqp09(const struct convert_message *m, enum message_stream_rule
         original_put(&original, &(struct original){MESSAGE_AMQP09, m->header, .has_body = false}, rules);
     }
     *out = (struct message_stream_form){.body = m->body, .body_more = m->body_more};
-    out->has_filter = convert_to_amqp10_with(m, buf_span(&original), head, &out->filter);
+    out->has_filter = convert_to_amqp10_with(m, &p, buf_span(&original), head, &out->filter);
     buf_deinit(&original);
 }
 
 // The body is left out if the data section has the same bytes. A message that would become too large with a
 // second body keeps no original.
 static void put_original(struct buf *to, const struct convert_message *m,
-                         const struct convert_message *converted, enum message_stream_rules rules)
+                         const struct convert_message *converted, struct span type,
+                         enum message_stream_rules rules)
 {
-    struct content_properties p;
-    message_properties_of(converted->header, &p);
     const struct original original = {message_encoding_of(m->header), message_own_header(m->header),
                                       .body = m->body,
                                       .has_body = !span_equal(m->body, converted->body) ||
-                                                  span_equal(p.type, span_str(CONVERT_ENCODED_TYPE))};
+                                                  span_equal(type, span_str(CONVERT_ENCODED_TYPE))};
     if (!original.has_body ||
         BASE64_TEXT_BYTES(m->body.len) + converted->body.len <= LIMIT_MESSAGE_BYTES_MAX) {
         original_put(to, &original, rules);
@@ -173,15 +172,16 @@ void message_put_for_stream(const struct convert_message *m, enum message_stream
     struct convert_message converted = *m;
     message_convert(&converted, buffers);
     struct buf original = {0};
-    put_original(&original, m, &converted, rules);
+    struct content_properties p;
+    message_properties_of(converted.header, &p);
+    put_original(&original, m, &converted, p.type, rules);
     *out = (struct message_stream_form){.body = converted.body};
     const struct message_encoding *e = encoding_find(encoding);
     if (e && e->put_amqp10) {
         e->put_amqp10(&converted, message_own_header(m->header), buf_span(&original), head);
-        out->has_filter =
-            table_find_string(message_headers_of(converted.header), "x-stream-filter-value", &out->filter);
+        out->has_filter = table_find_string(p.headers, "x-stream-filter-value", &out->filter);
     } else {
-        out->has_filter = convert_to_amqp10_with(&converted, buf_span(&original), head, &out->filter);
+        out->has_filter = convert_to_amqp10_with(&converted, &p, buf_span(&original), head, &out->filter);
     }
     buf_deinit(&original);
 }

@@ -218,7 +218,9 @@ static bool proves(const struct content_properties *shown, const struct content_
     original_put(&value, &(struct original){.own_header = buf_span(&raw_claimed)}, MESSAGE_STREAM_EXACT);
     const struct convert_message m = {span_str("x"), span_str("k"), buf_span(&raw), .body = span_str("body")};
     struct span filter;
-    convert_to_amqp10_with(&m, buf_span(&value), &stored, &filter);
+    struct content_properties properties;
+    message_properties_of(m.header, &properties);
+    convert_to_amqp10_with(&m, &properties, buf_span(&value), &stored, &filter);
     buf_span_bytes(&stored, m.body);
     ck_assert(message_keeps_properties(buf_span(&stored)));
     struct span entry = buf_span(&stored);
