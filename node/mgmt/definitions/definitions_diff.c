@@ -374,16 +374,23 @@ json_t *definitions_find(json_t *index, enum definitions_section section, json_t
     return found;
 }
 
-// An export has no such parameter for a vhost without limits.
+// An export has no such parameter for a vhost without limits. A negative limit is stored, and replaces a
+// default.
 static bool sets_nothing(enum definitions_section s, json_t *entry)
 {
     const bool is_limits = is_text(json_object_get(entry, "component"), "vhost-limits");
     if (!(s == SECTION_PARAMETERS && is_limits) || !json_is_object(json_object_get(entry, "value"))) {
         return false;
     }
-    json_t *value = normalized(entry, "value");
-    json_decref(value);
-    return !value;
+    const char *key;
+    json_t *limit;
+    json_object_foreach(json_object_get(entry, "value"), key, limit)
+    {
+        if (!json_is_null(limit)) {
+            return false;
+        }
+    }
+    return true;
 }
 
 static void diff_section(enum definitions_section s, json_t *wanted, json_t *existing,
