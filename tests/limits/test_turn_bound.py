@@ -228,7 +228,8 @@ LAST_COMMANDS = """
 # Verbs that are run in another way, or not at all.
 ELSEWHERE = {
     "are sent with the large file": "import_definitions restore_definitions plan_import backup_definitions "
-                                    "backup_cut diff_definitions apply_definitions plan_apply_definitions",
+                                    "backup_cut diff_definitions apply_definitions plan_apply_definitions "
+                                    "check_boot_definitions",
     "do not ask a worker": "help version hash_password completion autocomplete wait log_tail force_boot "
                            "check_port_connectivity log_tail_stream force_standalone_khepri_boot",
     "are sent for a dry run": "plan_rebalance plan_grow plan_grow_to_count plan_shrink plan_replay",
@@ -321,7 +322,7 @@ class Tour:
 
     def load(self, definitions):
         body = json.dumps(definitions)
-        for verb in ("import_definitions", "plan_import", "restore_definitions"):
+        for verb in ("import_definitions", "plan_import", "check_boot_definitions", "restore_definitions"):
             self.ask(self.node, verb, body=body)
             self.check(verb)
         changed = [queue | {"arguments": {"x-max-length-bytes": 10**9}} for queue in definitions["queues"]]
