@@ -2,6 +2,7 @@
 import contextlib
 import os
 import shutil
+import signal
 import subprocess
 from pathlib import Path
 
@@ -39,7 +40,9 @@ def traced(targets, threads, calls, fault):
         wait_until(lambda: not any(map(is_untraced, threads)), "strace to attach", step_s=0.01)
         yield
     finally:
-        tracer.terminate()
+        # On SIGTERM, strace waits for each thread in turn while others stay stopped, and that can hang. After
+        # SIGKILL the kernel lets all go at once, but a call that was being made to fail would get ENOSYS.
+        tracer.send_signal(signal.SIGKILL if fault.startswith("delay") else signal.SIGTERM)
         tracer.wait()
 
 
