@@ -68,7 +68,7 @@ FORTIFY := $(if $(or $(SAN),$(filter -O0,$(lastword -O0 $(filter -O%,$(OPT) $(CF
 # A packager's own level stands. Ours is 2, since at 3 reads would bypass the simulator and the tests' fault injectors.
 FORTIFY := $(if $(findstring _FORTIFY_SOURCE,$(CPPFLAGS) $(CFLAGS)),,$(FORTIFY))
 HARDEN := -fstack-protector-strong -fstack-clash-protection -fPIE $(FORTIFY)
-CFLAGS_ALL = -std=gnu17 $(OPT) $(HARDEN) $(WARN) -fno-strict-aliasing $(SANFLAGS) -I. -I$(B)/gen $(PKG_CFLAGS) -pthread -D_GNU_SOURCE $(CPPFLAGS) $(CFLAGS)
+CFLAGS_ALL = -std=gnu23 $(OPT) $(HARDEN) $(WARN) -fno-strict-aliasing $(SANFLAGS) -I. -I$(B)/gen $(PKG_CFLAGS) -pthread -D_GNU_SOURCE $(CPPFLAGS) $(CFLAGS)
 # Assertions guard stored data, and their arguments may have side effects, so a packager's NDEBUG is undone.
 CFLAGS_ALL += $(if $(findstring NDEBUG,$(OPT) $(CPPFLAGS) $(CFLAGS)),-UNDEBUG)
 # Relocating the tables of UndefinedBehaviorSanitizer would take most of the time of each warrenctl command.
@@ -132,7 +132,7 @@ $(B)/gen/proto/%.pb-c.c $(B)/gen/proto/%.pb-c.h: proto/%.proto
 	$(Q)protoc --c_out=$(B)/gen $<
 	@sed -i 's/struct  *_Warren/struct Warren/' $(B)/gen/proto/$*.pb-c.h
 $(B)/gen/proto/%.pb-c.o: $(B)/gen/proto/%.pb-c.c
-	$(Q)$(CC) -std=gnu17 $(OPT) $(HARDEN) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) $(CPPFLAGS) $(CFLAGS) -c -o $@ $<
+	$(Q)$(CC) -std=gnu23 $(OPT) $(HARDEN) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) $(CPPFLAGS) $(CFLAGS) -c -o $@ $<
 PB_H := $(PB_C:.c=.h)
 .SECONDARY: $(PB_C) $(PB_H) $(PB_O)
 

@@ -198,4 +198,4 @@ lint: deps
 format:
 	@tests/tidy/lint --fix
 lint-flags: $(PB_H)
-	@echo -std=gnu17 -I. -I$(B)/gen $(PKG_CFLAGS) -D_GNU_SOURCE $(CFLAGS)
+	@echo -std=gnu23 -I. -I$(B)/gen $(PKG_CFLAGS) -D_GNU_SOURCE $(CFLAGS)
