@@ -126,7 +126,7 @@ END_TEST
 START_TEST(a_copy_reads_no_further_than_the_members)
 {
     struct config c = three();
-    struct config *cut = malloc(offsetof(struct config, members) + 3 * sizeof(struct member));
+    void *cut = malloc(offsetof(struct config, members) + 3 * sizeof(struct member));
     memcpy(cut, &c, offsetof(struct config, members) + 3 * sizeof(struct member));
     struct config copy;
     config_copy(&copy, cut);
