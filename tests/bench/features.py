@@ -122,8 +122,7 @@ def changes(count: int) -> Iterator[Feature]:
     file.write_text(json.dumps(definitions(count)))
     yield Feature("Delete a queue", among, Request("DELETE", "queues/%2F/new"), "delete_queue new",
                   before=Request("PUT", "queues/%2F/new", queue_of("classic")))
-    yield Feature("Export definitions", among, get("definitions"),
-                  f"export_definitions {scratch('exported.json')}")
+    yield Feature("Export definitions", among, get("definitions"), "export_definitions -")
     yield Feature("Import definitions", f"{among} that exist",
                   Request("POST", "definitions", definitions(count)), f"import_definitions {file}",
                   in_rabbitmqctl=False)  # There it returns before the import has ended.
