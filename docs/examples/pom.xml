@@ -3,6 +3,9 @@
   <groupId>example</groupId>
   <artifactId>client</artifactId>
   <version>1</version>
+  <properties>
+    <maven.compiler.release>25</maven.compiler.release>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>com.rabbitmq</groupId>

@@ -48,7 +48,7 @@ def compile_java_workers(folder: Path) -> str:
     listing = folder / "libraries"
     run("mvn", "-B", "-q", "-f", SOURCES / "pom.xml", "dependency:build-classpath",
         f"-Dmdep.outputFile={listing}", start_new_session=True)
-    run("javac", "-cp", listing.read_text(), "-d", folder, *SOURCES.glob("*.java"))
+    run("javac", "--release", "25", "-cp", listing.read_text(), "-d", folder, *SOURCES.glob("*.java"))
     return f"{folder}:{listing.read_text()}"
 
 

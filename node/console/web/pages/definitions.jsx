@@ -13,7 +13,7 @@ import { Card, Heading } from "../ui/layout.jsx";
  * An entry of the file that is not simply created.
  * @typedef {object} Entry
  * @property {string} section
- * @property {keyof ACTIONS} action
+ * @property {keyof typeof ACTIONS} action
  * @property {string} detail
  */
 /** @typedef {Entry & Partial<Record<"vhost" | "name" | "user" | "source" | "destination", string>>} Found */

@@ -133,7 +133,7 @@ async function replayShown(vhost, { current }, signal) {
                 `Stopped at ${part.queue}: ${/** @type {Error} */ (failure).message}`,
                 later.length > 0 && `Nothing was replayed from ${later.join(", ")}.`,
             ];
-            throw new Error(sentences.filter(Boolean).join("\n"));
+            throw new Error(sentences.filter(Boolean).join("\n"), { cause: failure });
         }
     }
     return `Replayed ${plural(total, "message")}.`;

@@ -17,7 +17,7 @@ const STATES = {
 };
 
 /** @typedef {{node: string, state: string, dropped: number, last_error?: string}} Status */
-/** @typedef {Status & {state: keyof STATES, exchange_vhost: string, published: number}} EventStatus */
+/** @typedef {Status & {state: keyof typeof STATES, exchange_vhost: string, published: number}} EventStatus */
 /**
  * @typedef {Status & {vhost: string, name: string, format: string, pattern: string, routing_key?: string,
  *     user?: string, max_payload_bytes?: number, expires_at?: string, traced: number}} Trace
