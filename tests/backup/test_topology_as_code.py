@@ -113,6 +113,8 @@ def test_a_diff_shows_old_and_new_values_and_what_only_the_cluster_has(single):
 @pytest.mark.parametrize("content, text", [
     (b"{", "cannot be read"), (b'{"name": "a package"}', "no section"), ({"policies": []}, "names no vhost"),
     ({"queues": [queue("there")], "polices": [policy("p", "q", {"expires": 1})]}, "'polices' is no section"),
+    ({"queues": [queue("there", argumets={"x-max-length": 1})]}, "'argumets' is no field"),
+    ({"policies": [policy("p", "q", {"expires": 1}, apply_to="queues")]}, "'apply_to' is no field"),
     ({"queues": [queue("q", {"x-max-length": 1}), queue("q", {"x-max-length": 2})]}, "an earlier entry"),
     ({"queues": [queue("fine"), queue("there", {"x-max-length": "ten"})]}, "queue 'there'"),
     ({"queues": [queue("fine"), queue("there", {"x-delayed-retry-type": "never"})]}, "queue 'there'"),

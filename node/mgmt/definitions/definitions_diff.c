@@ -355,6 +355,33 @@ json_t *definitions_names(enum definitions_section section, json_t *entry)
 
 // ---- documents ----
 
+static bool is_listed(const char *const *list, const char *name)
+{
+    while (*list && strcmp(*list, name) != 0) {
+        list++;
+    }
+    return *list != NULL;
+}
+
+const char *definitions_unknown_field(enum definitions_section s, json_t *entry)
+{
+    if (s != SECTION_EXCHANGES && s != SECTION_POLICIES && s != SECTION_QUEUES && s != SECTION_BINDINGS) {
+        return NULL;
+    }
+    const char *name;
+    json_t *value;
+    json_object_foreach(entry, name, value)
+    {
+        const char *suffix = strrchr(name, '_');
+        const bool holds_bytes = suffix && mgmt_has_word("_base64 _bytes", suffix);  // See entry_bytes.c.
+        if (!is_listed(fields[s].identity, name) && !is_listed(fields[s].values, name) && !holds_bytes &&
+            !mgmt_has_word(ENTRY_DEFAULT_ENGINE " properties_key", name)) {
+            return name;
+        }
+    }
+    return NULL;
+}
+
 json_t *definitions_index(enum definitions_section section, json_t *entries)
 {
     json_t *index = json_object();

@@ -121,6 +121,13 @@ static bool index_section(struct search *search, enum definitions_section s)
         if (json_is_null(entry)) {
             continue;
         }
+        // What a misspelt field holds would pass every diff, and never take effect.
+        const char *unknown = definitions_unknown_field(s, entry);
+        if (unknown) {
+            definitions_describe(s, i, entry, &search->in->why);
+            buf_printf(&search->in->why, "'%s' is no field of it", escape_name(span_str(unknown)).text);
+            return false;
+        }
         json_object_set(search->vhosts, text_at(entry, s == SECTION_VHOSTS ? "name" : "vhost"), json_true());
         char *identity = definitions_identity(s, entry);
         json_t *earlier = json_object_get(search->declared[s], identity);
