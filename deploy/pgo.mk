@@ -24,7 +24,7 @@ pgo: all
 	@mkdir -p $(PGO_B); rm -f $(PGO_B)/probe*; echo 'int main(void) { return 0; }' | \
 	  $(CC) $(CFLAGS_ALL) -Werror $(PGO_COUNT) -fprofile-partial-training -flto=auto $(LDFLAGS_ALL) \
 	  -x c -o $(PGO_B)/probe - && \
-	  $(PGO_B)/probe || { echo "A profile-guided build needs GCC 10 or later, for this machine." >&2; exit 1; }
+	  $(PGO_B)/probe || { echo "A profile-guided build needs GCC 16 or later, for this machine." >&2; exit 1; }
 	@$(MAKE) --no-print-directory $(PARALLEL) B=$(B) $(PGO_B)/warren
 	@ln -sfrt $(PGO_B) $(addprefix $(B)/warren,ctl -admin -import -migrate -perf)
 

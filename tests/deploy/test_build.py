@@ -39,8 +39,8 @@ class Host:
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         return done.returncode, [line for line in done.stdout.splitlines() if "make: ***" not in line]
 
-    def make(self):
-        return self.run("make", f"B={self.folder}/build", "deps")
+    def make(self, *settings):
+        return self.run("make", f"B={self.folder}/build", *settings, "deps")
 
 
 @pytest.fixture
@@ -65,7 +65,32 @@ def test_a_missing_compiler_and_pkg_config_cause_no_other_error(host):
     for tool in "cc", "pkg-config":
         (host.folder / tool).unlink()
     _, lines = host.make()
-    assert lines[:2] == ["The build needs:", "  cc"] and not any("found" in line for line in lines)
+    assert lines[:2] == ["The build needs:", "  GCC 16 or later"]
+    assert not any("found" in line for line in lines)
+
+
+@pytest.mark.parametrize("name, version, complaint", [
+    ("gcc", "12", "GCC 16 or later (found 12)"), ("gcc", "16.1.0", None),
+    ("clang", "21.1.8", "Clang 22 or later (found 21.1.8)"), ("clang", "22.1.8", None)])
+def test_an_older_compiler_is_refused_with_advice(host, name, version, complaint):
+    host.add("cc", f"case $1 in --version) echo {name};; *) echo {version};; esac")
+    status, lines = host.make()
+    if complaint:
+        assert status == 2 and lines[1] == f"  {complaint}" and "CC=clang-22" in lines[-1]
+    else:
+        assert (status, lines) == (0, [])
+
+
+@pytest.mark.parametrize("compiler, offered, installed", [
+    ("cc", "4:16.1.0-3", ["Installing gcc"]), ("cc", "4:12.2.0-3", []),
+    ("clang-22", "1:22.1.8-1", ["Installing clang-22"])])
+def test_apt_installs_a_missing_compiler_unless_it_is_too_old(host, compiler, offered, installed):
+    (host.folder / "cc").unlink()
+    host.add("sudo", 'exec "$@"')
+    host.add("apt-cache", f"echo '  Candidate: {offered}'")
+    host.add("apt-get", "exit 100")
+    status, lines = host.make(f"CC={compiler}")
+    assert status == 2 and [line for line in lines if line.startswith("Installing")] == installed
 
 
 @pytest.mark.parametrize("offered, chosen", [("1:0.25.5-1", "esbuild"), ("0.14.8", "npm"), ("(none)", "npm")])

@@ -42,7 +42,7 @@ static void put_server_properties(const struct amqp09_client *c, struct buf *b)
     table_put_string(b, "cluster_name", broker_cluster_name(c->service->shared->broker));
     table_put_text(b, "copyright", "Copyright (c) the Warren authors");
     table_put_text(b, "information", "Warren, licensed under the Apache License 2.0");
-    table_put_text(b, "platform", "C17");
+    table_put_text(b, "platform", "C23");
     table_put_text(b, "product", "RabbitMQ");  // Clients switch features on by this name.
     table_put_text(b, "version", broker_announced_version(c->service->shared->broker));
 }
