@@ -2,11 +2,15 @@
 import functools
 import os
 import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[2]
+sys.path.insert(0, str(TOP / "tests" / "lib"))
+from sandbox import CC  # noqa: E402
+
 BUILD = Path(os.environ.get("WARREN_BUILD", TOP / "build"))
 SECTOR_BYTES = 512
 SECTORS_WRITTEN_FIELD = 6
@@ -30,7 +34,7 @@ def scratch(name: str) -> Path:
 def compiled(name: str, *flags: str) -> str:
     source = TOP / "tests" / "bench" / f"{name}.c"
     program = str(scratch(name))
-    command = ["cc", "-O2", "-D_GNU_SOURCE", "-pthread", f"-I{TOP}", "-o", program, str(source), *flags]
+    command = [*CC, "-O2", "-D_GNU_SOURCE", "-pthread", f"-I{TOP}", "-o", program, str(source), *flags]
     subprocess.run(command, check=True)
     return program
 

@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from sandbox import CC
 from turns import no_stall
 from waiting import wait_until
 from warren import Cluster, top
@@ -23,7 +24,7 @@ def cluster_that_can_hang(size, directory, timeout="infinity"):
     """The workers of n1 can be made to hang."""
     library = directory / "hang.so"
     source = f"{top}/tests/fault/hang.c"
-    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
+    subprocess.run([*CC, "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
     with Cluster(size, f"warren.workers = 1\nwarren.hung_worker_timeout = {timeout}\n") as cluster:
         cluster.do("stop", "n1")
         cluster.do("start", "n1", env={"WARREN_WRAP": f"env LD_PRELOAD={library} HANG_FILE={directory}/hang"})

@@ -5,6 +5,7 @@ import pika
 import pytest
 
 from http_api import Api
+from sandbox import CC
 from stream_testing import amqp_write
 from waiting import wait_until
 from warren import Cluster, top
@@ -15,7 +16,7 @@ def limit(tmp_path):
     """The file that stands for the limit, and the environment of a node that is subject to it."""
     library, flag = tmp_path / "no_watches.so", tmp_path / "reached"
     source = f"{top}/tests/fault/no_watches.c"
-    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
+    subprocess.run([*CC, "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
     return flag, {"WARREN_WRAP": f"env LD_PRELOAD={library} NO_WATCHES_FILE={flag}"}
 
 

@@ -6,6 +6,7 @@ import urllib.request
 
 import pytest
 
+from sandbox import CC
 from waiting import wait_until
 from warren import Cluster, top
 
@@ -15,7 +16,7 @@ def test_status_and_metrics_count_the_open_files(tmp_path, is_old_kernel):
     env = {}
     if is_old_kernel:
         library = tmp_path / "old_kernel.so"
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, f"{top}/tests/fault/old_kernel.c"],
+        subprocess.run([*CC, "-shared", "-fPIC", "-o", library, f"{top}/tests/fault/old_kernel.c"],
                        check=True)
         env = {"WARREN_WRAP": f"env LD_PRELOAD={library}"}
     with Cluster(1, env=env) as cluster:

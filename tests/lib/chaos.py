@@ -3,6 +3,7 @@ warren-ledger, the clients that keep books."""
 import json, os, queue, random, re, shutil, signal, subprocess, threading, time
 
 from netns import NetCluster, PREFIX, sh
+from sandbox import CC
 from waiting import wait_until
 from warren import QUORUM, build, compile_injector, pika, top
 
@@ -70,7 +71,7 @@ class ChaosCluster(NetCluster):
 
     def prepare(self, stack):
         self.shim, self.slow_program = compile_injector("powercut", self.root), f"{self.root}/slowlink"
-        subprocess.run(["cc", "-O1", "-o", self.slow_program, os.path.join(top, "tests/fault/slowlink.c")], check=True)
+        subprocess.run([*CC, "-O1", "-o", self.slow_program, os.path.join(top, "tests/fault/slowlink.c")], check=True)
         for n in self.names():
             os.makedirs(f"{self.root}/{n}")
             if self.disk_mib:

@@ -4,6 +4,7 @@ import subprocess
 import time
 
 from netns import PREFIX, NetCluster, sh
+from sandbox import CC
 from waiting import wait_until
 from warren import Publisher, build, top
 
@@ -22,7 +23,7 @@ class NarrowCluster(NetCluster):
     def prepare(self, stack):
         relay = f"{self.root}/slowlink"  # Not every kernel has netem.
         if self.delay_ms:
-            subprocess.run(["cc", "-O1", f"-DQUEUE_BYTES={self.in_flight_bytes}", "-o", relay,
+            subprocess.run([*CC, "-O1", f"-DQUEUE_BYTES={self.in_flight_bytes}", "-o", relay,
                             f"{top}/tests/fault/slowlink.c"], check=True)
         for a, b in itertools.combinations(self.names(), 2):
             if self.delay_ms:

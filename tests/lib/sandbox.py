@@ -3,11 +3,14 @@ import atexit
 import hashlib
 import os
 import re
+import shlex
 import shutil
 import socket
 
 TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 BUILD = os.path.abspath(os.environ.get("WARREN_BUILD", os.path.join(TOP, "build")))
+# The build's compiler, for the small programs and libraries that tests compile.
+CC = [*shlex.split(os.environ.get("CC", "cc")), "-std=gnu23"]
 BLOCK = 200
 # These ranges avoid the broker's default ports and the kernel's ephemeral ones.
 BASES = [*range(16000, 25400, BLOCK), *range(26000, 32600, BLOCK), *range(10000, 13800, BLOCK)]

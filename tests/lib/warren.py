@@ -35,7 +35,7 @@ def own_listeners(box, host="127.0.0.1"):
 def compile_injector(name, directory):
     """Compiles tests/fault/NAME.c into a library for LD_PRELOAD, and returns its path."""
     path = os.path.join(directory, f"{name}.so")
-    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", path, os.path.join(top, f"tests/fault/{name}.c"), "-ldl", "-lpthread"], check=True)
+    subprocess.run([*sandbox.CC, "-shared", "-fPIC", "-O1", "-o", path, os.path.join(top, f"tests/fault/{name}.c"), "-ldl", "-lpthread"], check=True)
     return path
 
 

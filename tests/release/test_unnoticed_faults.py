@@ -15,7 +15,7 @@ from warren import Cluster
 def compiled(folder, body, *flags):
     source = folder / "warren.c"
     source.write_text(f"#include <assert.h>\n#include <stdlib.h>\nint main(int n, char **v) {{ {body} }}\n")
-    run("gcc", "-g", *flags, source, "-o", folder / "warren")
+    run(*sandbox.CC, "-g", *flags, source, "-o", folder / "warren")
     return folder / "warren"
 
 

@@ -14,6 +14,7 @@ import time
 
 import pytest
 
+from sandbox import CC
 from stream_client import Chunk, Code, Confirm, StreamClient
 from stream_files import cut_power, files, read_from, start
 from stream_testing import NODES, connect, leader_of
@@ -139,7 +140,7 @@ def segments_of(cluster, node):
 def shim(tmp_path_factory):
     path = tmp_path_factory.mktemp("powercut") / "powercut.so"
     source = f"{top}/tests/fault/powercut.c"
-    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", path, source, "-ldl", "-lpthread"], check=True)
+    subprocess.run([*CC, "-shared", "-fPIC", "-O1", "-o", path, source, "-ldl", "-lpthread"], check=True)
     return path
 
 
