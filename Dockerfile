@@ -4,6 +4,8 @@
 ARG BASE=debian:12-slim
 FROM ${BASE} AS build
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends make >/dev/null
+# Debian 12's GCC is too old. Its security updates have this compiler.
+ENV CC=clang-22
 WORKDIR /src
 COPY deploy/dependencies deploy/dependencies.txt deploy/
 RUN deploy/dependencies install server bundler modules

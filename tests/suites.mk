@@ -154,17 +154,15 @@ sim-sample:
 	@$(MAKE) --no-print-directory sim SEEDS=300 FIRST=$(SAMPLE_NUMBER)
 # A node runs faster under Clang's ThreadSanitizer than under GCC's. Even so, a cluster keeps a core busy.
 # Warnings are left to the ordinary build.
-TSAN = B=build/tsan-clang SAN=thread OPT="-O1 -g1" CC=clang WARN=-w
-tsan: previous-release
-	@tests/install-deps clang libclang-rt-dev
+TSAN = B=build/tsan-clang SAN=thread OPT="-O1 -g1" CC=clang-22 WARN=-w
+tsan: previous-release clang-deps
 	@$(MAKE) --no-print-directory $(TSAN) TEST_JOBS=$$(($$(nproc) + 1)) sanitized
 # What CI runs of that: short tests in which clients, operators and links make three workers share their work.
 TSAN_FILES := amqp09/test_pika.py amqp09/test_direct_reply_to.py amqp10/test_amqp10_modified.py stomp/test_stomp.py \
 	mqtt/test_mqtt_sessions.py streams/test_stream_protocol.py queues/test_engines.py cluster/test_current_answers.py \
 	links/test_link_messages.py monitoring/test_metrics_endpoint.py
 .PHONY: tsan-sample tsan-sample-run
-tsan-sample: short-test-deps
-	@tests/install-deps clang libclang-rt-dev
+tsan-sample: clang-deps
 	@$(MAKE) --no-print-directory $(TSAN) tsan-sample-run
 tsan-sample-run:
 	@$(SUBMAKE) programs $(B)/warren-load
@@ -185,11 +183,13 @@ tidy:
 	@tests/tidy/test_tidy
 
 # ---- what the tests need ---------------------------------------------------------------------------------------
-.PHONY: short-test-deps test-deps lint lint-flags
+.PHONY: short-test-deps test-deps clang-deps lint lint-flags
 short-test-deps: deps
 	@tests/install-deps
 test-deps: deps
 	@tests/install-deps --all
+clang-deps: short-test-deps
+	@tests/install-deps clang-22 libclang-rt-22-dev
 
 # ---- lint ------------------------------------------------------------------------------------------------------
 lint: deps

@@ -172,17 +172,12 @@ WRAPPED_fuzz_definitions := metastore_level session_service_level
 WRAPPED_fuzz_link_ends := session_service_config
 fuzz-programs: $(FUZZERS:%=$(B)/tests/fuzz/%)
 
-# With clang: coverage-guided. Without: random and damaged bytes.
-fuzz: deps
-	@if command -v clang >/dev/null && echo 'int LLVMFuzzerTestOneInput(const char *d, long n) { return 0; }' | clang -x c -fsanitize=fuzzer -o /dev/null - 2>/dev/null; then \
-	  $(MAKE) --no-print-directory -j$$(nproc) B=build/fuzz CC=clang SAN=address,undefined OPT="-O1 -g" CFLAGS=-fsanitize=fuzzer-no-link WARN=-w \
-	    FUZZ_FLAGS="-fsanitize=fuzzer -DFUZZ_ENGINE" fuzz-programs && \
-	  $(SUBMAKE) fuzz-programs && \
-	  printf '%s\n' $(FUZZERS) | xargs -n 1 -P $(or $(JOBS),$$(nproc)) tests/fuzz/run-guided $(B) $(FUZZ_S); \
-	else \
-	  $(MAKE) --no-print-directory -j$$(nproc) B=build/fuzz SAN=address,undefined OPT="-O1 -g" fuzz-programs && \
-	  for f in $(FUZZERS); do echo "$$f"; build/fuzz/tests/fuzz/$$f $$(($(FUZZ_S) * 2000)) || exit 1; done; \
-	fi
+# Guided by coverage, with Clang's libFuzzer.
+fuzz: clang-deps
+	@$(MAKE) --no-print-directory -j$$(nproc) B=build/fuzz CC=clang-22 SAN=address,undefined OPT="-O1 -g" CFLAGS=-fsanitize=fuzzer-no-link WARN=-w \
+	  FUZZ_FLAGS="-fsanitize=fuzzer -DFUZZ_ENGINE" fuzz-programs
+	@$(SUBMAKE) fuzz-programs
+	@printf '%s\n' $(FUZZERS) | xargs -n 1 -P $(or $(JOBS),$$(nproc)) tests/fuzz/run-guided $(B) $(FUZZ_S)
 
 BENCHES := $(patsubst tests/bench/%.c,%,$(wildcard tests/bench/bench_*.c))
 $(B)/tests/bench/%: tests/bench/%.c $$(call links_of,tests/bench/$$*.c) | $(PB_H)

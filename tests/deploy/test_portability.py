@@ -40,7 +40,8 @@ def fetch_sysroot(packages):
 
 @pytest.fixture(scope="module")
 def cross_make():
-    packages = [p for p in make_variable("PACKAGES").split() if p.endswith("-dev")] + ["check"]
+    packages = [p for p in make_variable("PACKAGES").split() if p.endswith("-dev")]
+    packages += ["check", "libgcc-12-dev"]
     stamp = ARM64 / "packages"
     if not stamp.exists() or stamp.read_text() != str(packages):
         fetch_sysroot(packages)
@@ -48,8 +49,8 @@ def cross_make():
     env = {"PKG_CONFIG_SYSROOT_DIR": str(SYSROOT),
            "PKG_CONFIG_LIBDIR": f"{SYSROOT}/usr/lib/aarch64-linux-gnu/pkgconfig"}
     tools = [f"{tool.upper()}=aarch64-linux-gnu-{tool}" for tool in ("ar", "ld", "objcopy")]
-    return lambda target: run("make", "-s", JOBS, f"B={ARM64}", "CC=aarch64-linux-gnu-gcc", "OPT=-O2",
-                              *tools, f"CFLAGS=--sysroot={SYSROOT}", target, env=env)
+    return lambda target: run("make", "-s", JOBS, f"B={ARM64}", "CC=clang-22 --target=aarch64-linux-gnu",
+                              "OPT=-O2", *tools, f"CFLAGS=--sysroot={SYSROOT}", target, env=env)
 
 
 def test_data_moves_between_this_machine_and_arm64(cross_make, box):
@@ -86,16 +87,18 @@ def symbols(option, *files):
 
 def test_the_sources_compile_with_musl_and_use_nothing_that_it_lacks(tmp_path):
     """Debian has the other libraries for glibc only, so the programs are not linked."""
-    triplet = run("cc", "-print-multiarch").strip()
+    triplet = f"{os.uname().machine}-linux-gnu"
+    musl_triplet = triplet.replace("gnu", "musl")
     archives = make_variable("ARCHIVES", f"B={tmp_path}").split() + [f"{tmp_path}/lib/gen.a"]
     objects = [f"{tmp_path}/obj/node/{name}.o" for name in ("server/main", "tools/ctl/warrenctl",
                                                             "tools/migrate/main")]
-    run("make", "-s", JOBS, f"B={tmp_path}", "CC=musl-gcc", "OPT=-O1",
-        f"CPPFLAGS=-idirafter /usr/include -idirafter /usr/include/{triplet}", *archives, *objects)
+    run("make", "-s", JOBS, f"B={tmp_path}", f"CC=clang-22 --target={musl_triplet}", "OPT=-O1",
+        f"CPPFLAGS=-nostdlibinc -isystem /usr/include/{musl_triplet} -idirafter /usr/include "
+        f"-idirafter /usr/include/{triplet}", *archives, *objects)
     flags = make_variable("PKG_LIBS").split() + make_variable("MIGRATE_LIBS").split()
     libraries = [f"/usr/lib/{triplet}/lib{flag[2:]}.so" for flag in flags]
-    musl = glob.glob(f"/usr/lib/{triplet.replace('gnu', 'musl')}/libc.a")
-    libgcc = run("cc", "-print-libgcc-file-name").strip()
+    musl = glob.glob(f"/usr/lib/{musl_triplet}/libc.a")
+    libgcc = run("clang-22", "-print-libgcc-file-name").strip()
     available = symbols("--defined-only", *archives, *objects, *musl, libgcc)
     available |= symbols("--defined-only --dynamic", *filter(os.path.exists, libraries))
     needed = symbols("--undefined-only", *archives, *objects)

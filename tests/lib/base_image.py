@@ -5,7 +5,7 @@ import os
 import shutil
 import tempfile
 
-from commands import debian_mirror, run
+from commands import run
 from warren import build
 
 BASE_TAR = os.path.join(build, "compose-base.tar")
@@ -33,11 +33,7 @@ def base_tar() -> str:
         raise NoBase("making a base image takes root and debootstrap (apt-get install debootstrap)")
     folder = tempfile.mkdtemp(prefix="warren-base-", dir="/var/tmp")
     try:
-        # In namespaces of its own, whatever it mounts or starts ends with it, also after an interruption.
-        run("unshare", "--mount", "--pid", "--fork", "--kill-child",
-            "debootstrap", "--variant=minbase", "bookworm", folder, debian_mirror(), timeout=1200)
-        run("chroot", folder, "apt-get", "clean")
-        os.chmod(folder, 0o755)  # It becomes the image's root, which user 999 must be able to enter.
+        run("tests/release/system", "create", "bookworm", folder, timeout=1200)
         run("tar", "-C", folder, "-cf", BASE_TAR + ".part", ".", timeout=300)
         os.rename(BASE_TAR + ".part", BASE_TAR)
     finally:

@@ -13,7 +13,8 @@ from other_system import CHECKOUT, conda_install, debian, need
 from warren import CONNECTION_LIMITS, QUORUM
 
 pytestmark = pytest.mark.timeout(4 * 3600)
-FLAGS = {"OPT": os.environ["SYSTEMS_OPT"]} if "SYSTEMS_OPT" in os.environ else {}
+# Only Debian testing has GCC 16.
+FLAGS = {"CC": "clang-22"} | ({"OPT": os.environ["SYSTEMS_OPT"]} if "SYSTEMS_OPT" in os.environ else {})
 
 
 def make_cluster_and_kill_a_node(system, box, env=None):
@@ -57,7 +58,7 @@ def test_make_cluster(stable, box):
 
 
 def test_the_packages_are_made_inside_the_checkout(stable):
-    stable.in_checkout("make dist PGO=1; cd build/dist; sha256sum -c SHA256SUMS", FLAGS)
+    stable.in_checkout("make dist; cd build/dist; sha256sum -c SHA256SUMS", FLAGS)
     made = sorted(path.suffix for path in stable.path(CHECKOUT).glob("build/dist/warren*"))
     assert made == [".deb", ".gz", ".gz", ".gz", ".rpm"]
     assert stable.in_checkout("git status --porcelain; ls ..") == "warren copy\n"
@@ -74,11 +75,14 @@ def testing():
         yield system
 
 
-@pytest.mark.parametrize("compiler", ["gcc", "clang"])
+@pytest.mark.parametrize("compiler", ["gcc", "clang-22"])
 def test_debian_testing(testing, box, compiler):
-    testing.install(compiler)
     env = {"CC": compiler, "B": f"build/{compiler}", "WARREN_BUILD": f"{CHECKOUT}/build/{compiler}"}
     assert "warning" not in make_cluster_and_kill_a_node(testing, box, env)
+
+
+def test_debian_testing_trains_the_server_with_gcc(testing):
+    testing.in_checkout("make pgo; build/gcc/pgo/warren --version", FLAGS | {"CC": "gcc", "B": "build/gcc"})
 
 
 def test_the_oldest_libraries(box):
