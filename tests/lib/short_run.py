@@ -4,7 +4,7 @@ import re
 import sys
 
 # These come from packages-slow.txt and packages-lint.txt.
-OTHER_PROGRAMS = {"ansible", "ansible-playbook", "buildah", "chromedriver", "clang-format", "debootstrap",
+OTHER_PROGRAMS = {"ansible", "ansible-playbook", "buildah", "chromedriver", "clang-format-22", "debootstrap",
                   "haproxy", "java", "mandoc", "mosquitto", "mvn", "node", "npm", "php", "prometheus",
                   "promtool", "slapadd", "slapd", "systemd-analyze"}
 OTHER_MODULES = ("ansible", "celery", "kombu", "requests", "selenium")
