@@ -97,7 +97,7 @@ static struct buf dequeue(struct snap_receive *r)
 
 static void receive_free(struct snap_receive *r)
 {
-    r->group->flags &= (uint16_t) ~(GROUP_RECEIVING | GROUP_INSTALLING);
+    r->group->flags &= (uint16_t)~(GROUP_RECEIVING | GROUP_INSTALLING);
     host_wake(r->group, false);  // It was not taken: whoever is sent one has work to do all the same.
     while (!list_is_empty(&r->queued)) {
         struct buf bytes = dequeue(r);

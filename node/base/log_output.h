@@ -39,10 +39,11 @@ struct log_output {
     uint64_t dropped_total;
 };
 #define LOG_OUTPUT_INIT(descriptor, dropped_fn, reopen_failed_fn)                                            \
-    {                                                                                                        \
-        .lock = PTHREAD_MUTEX_INITIALIZER, .changed = PTHREAD_COND_INITIALIZER, .file.fd = (descriptor),     \
-        .on_dropped = (dropped_fn), .on_reopen_failed = (reopen_failed_fn)                                   \
-    }
+    {.lock = PTHREAD_MUTEX_INITIALIZER,                                                                      \
+     .changed = PTHREAD_COND_INITIALIZER,                                                                    \
+     .file.fd = (descriptor),                                                                                \
+     .on_dropped = (dropped_fn),                                                                             \
+     .on_reopen_failed = (reopen_failed_fn)}
 
 // Opens `path` for appending, before the first line. Returns 0 or an errno, and borrows `path` for good. The
 // file is moved aside whenever it has reached `rotation_bytes`, unless that or `rotation_count` is 0.

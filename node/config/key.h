@@ -65,7 +65,7 @@ struct config_key {
 
 // The rows of a table name fields of CONFIG_OWNER, which the file defines. The type of the field is checked.
 // NOLINTNEXTLINE(bugprone-macro-parentheses)
-#define KEY_AT(type, f) .offset = _Generic(((CONFIG_OWNER *)0)->f, type : offsetof(CONFIG_OWNER, f))
+#define KEY_AT(type, f) .offset = _Generic(((CONFIG_OWNER *)0)->f, type: offsetof(CONFIG_OWNER, f))
 // clang-format off
 #define KEY_TEXT(f) {CONFIG_TEXT, KEY_AT(char *, f)}
 #define KEY_ANY_TEXT(f) {CONFIG_ANY_TEXT, KEY_AT(char *, f)}

@@ -341,12 +341,17 @@ static void bridge_tick(void *connection)
 }
 
 #define BRIDGE(text)                                                                                         \
-    {                                                                                                        \
-        .name = (text), .create = bridge_create, .destroy = bridge_destroy, .input = bridge_input,           \
-        .hangup = bridge_hangup, .output = bridge_output, .output_taken = bridge_output_taken,               \
-        .has_output = bridge_has_output, .deadline = bridge_deadline, .tick = bridge_tick,                   \
-        .read_bytes_max = WINDOW_BYTES                                                                       \
-    }
+    {.name = (text),                                                                                         \
+     .create = bridge_create,                                                                                \
+     .destroy = bridge_destroy,                                                                              \
+     .input = bridge_input,                                                                                  \
+     .hangup = bridge_hangup,                                                                                \
+     .output = bridge_output,                                                                                \
+     .output_taken = bridge_output_taken,                                                                    \
+     .has_output = bridge_has_output,                                                                        \
+     .deadline = bridge_deadline,                                                                            \
+     .tick = bridge_tick,                                                                                    \
+     .read_bytes_max = WINDOW_BYTES}
 
 const struct protocol http_api_protocol = BRIDGE("HTTP");
 const struct protocol http_metrics_protocol = BRIDGE("Prometheus");

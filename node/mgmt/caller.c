@@ -27,9 +27,7 @@ struct auth *mgmt_auth(struct mgmt *c)
 
 // These may hold any bytes, so they travel in base64.
 #define SUBJECT_FIELDS(s)                                                                                    \
-    {                                                                                                        \
-        &(s).name, &(s).tags, &(s).address, &(s).client_id, &(s).identity, &(s).sealed_secret                \
-    }
+    {&(s).name, &(s).tags, &(s).address, &(s).client_id, &(s).identity, &(s).sealed_secret}
 enum { SUBJECT_FIELDS_COUNT = 6 };
 
 static json_t *subject_json(const struct auth_subject *s)

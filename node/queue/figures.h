@@ -8,7 +8,7 @@
 // The positions in the array. They may change, and only the ids travel between nodes.
 enum queue_stat {
 #define FIELD(id, NAME, field) STAT_##NAME,
-#define OF_LEADER(NAME, count, ...) STAT_##NAME, STAT_##NAME##_LAST = STAT_##NAME + (count)-1,
+#define OF_LEADER(NAME, count, ...) STAT_##NAME, STAT_##NAME##_LAST = STAT_##NAME + (count) - 1,
 #define OF_NODES OF_LEADER
 #include "node/queue/figures.def"
     QUEUE_STATS

@@ -178,6 +178,4 @@ static inline bool queue_settings_count_dead_letters(const struct queue_settings
 void queue_settings_lower(struct queue_settings *s, uint32_t level);
 
 #define QUEUE_SETTINGS_DEFAULT                                                                               \
-    {                                                                                                        \
-        .max_length = -1, .max_length_bytes = -1, .delivery_limit = QUEUE_DELIVERY_LIMIT_DEFAULT             \
-    }
+    {.max_length = -1, .max_length_bytes = -1, .delivery_limit = QUEUE_DELIVERY_LIMIT_DEFAULT}

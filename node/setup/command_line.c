@@ -76,9 +76,9 @@ static const char *absolute(struct setup *s, const char *path)
 
 static void read_options(struct setup *s, int argc, char **argv)
 {
-    const char **values[] = {
-        [CONFIG] = &s->config_path, [DATA_DIR] = &s->data_dir,         [NODE] = &s->node_option,
-        [CERT] = &s->cert,          [CLUSTER_NAME] = &s->cluster_name, [KEY] = &s->key};
+    const char **values[] = {[CONFIG] = &s->config_path,        [DATA_DIR] = &s->data_dir,
+                             [NODE] = &s->node_option,          [CERT] = &s->cert,
+                             [CLUSTER_NAME] = &s->cluster_name, [KEY] = &s->key};
     s->operands = mem_zalloc((size_t)argc * sizeof(*s->operands));
     opterr = 0;
     for (int id, at = optind; (id = getopt_long(argc, argv, "-h", known, NULL)) != -1; at = optind) {

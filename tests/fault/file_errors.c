@@ -29,7 +29,7 @@ static struct control {
     _Atomic int64_t count, until_ms, failed_kinds;
     char prefix[512];  // Of the paths that count.
     char first_failure[512];
-} * control;
+} *control;
 
 __attribute__((constructor)) static void attach(void)
 {

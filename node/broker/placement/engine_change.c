@@ -55,8 +55,8 @@ struct task {
 
 static void schedule(struct task *t, enum pace pace)
 {
-    const uint64_t delays_ns[PACES] = {
-        [PACE_POLL] = retry_longest_ns(RETRY_POLL), [PACE_RETRY] = retry_shortest_ns(RETRY_FAILED)};
+    const uint64_t delays_ns[PACES] = {[PACE_POLL] = retry_longest_ns(RETRY_POLL),
+                                       [PACE_RETRY] = retry_shortest_ns(RETRY_FAILED)};
     assert(!t->is_asking);
     assert(t->queue != NULL);
     t->due = membership_now(t->broker) + delays_ns[pace];

@@ -69,8 +69,8 @@ static bool is_denied(const struct node_config *settings, const char *feature)
 
 void compatibility_configure(const struct node_config *settings, struct broker_config *out)
 {
-    static const uint8_t profiles[] = {
-        [CONFIG_LIKE_4_2] = COMPATIBILITY_4_2, [CONFIG_LIKE_3] = COMPATIBILITY_OLD};
+    static const uint8_t profiles[] = {[CONFIG_LIKE_4_2] = COMPATIBILITY_4_2,
+                                       [CONFIG_LIKE_3] = COMPATIBILITY_OLD};
     out->compatibility = profiles[settings->compatibility];
     for (unsigned i = 0; i < BEHAVIOURS; i++) {
         if (rows[i].node_key && node_config_is_set(settings, rows[i].node_key)) {

@@ -194,7 +194,7 @@ void bindings_advance(struct exchange_link *x)
         }
     }
     if (b->caught_up && b->pass > 0 && b->stage == PASS_NONE && b->requests == 0) {
-        void (*caught_up)(struct forwarder * f) = b->caught_up;
+        void (*caught_up)(struct forwarder *f) = b->caught_up;
         b->caught_up = NULL;
         caught_up(&x->forwarder);
     }

@@ -52,8 +52,7 @@ json_t *backup_batch_answer(struct span batch, uint64_t messages, json_t *cursor
 
 // ---- the leader's side ----
 
-struct export
-{
+struct export {
     struct list link;  // In mgmt->exports.
     struct mgmt *mgmt;
     struct mgmt_request *request;  // Waits for the batch; may be NULL.

@@ -73,7 +73,7 @@ static struct planned_vhost *plan_vhost(struct plan *p, const char *name, bool m
         v = mem_alloc(sizeof(*v));
         *v = (struct planned_vhost){.max_queues =
                                         p->check.is_backup ? BROKER_NO_LIMIT
-                                        : now              ? broker_vhost_info(now)->max_queues
+                                        : now ? broker_vhost_info(now)->max_queues
                                               : broker_default_max_queues(p->check.broker, span_str(name))};
         const char *own_type = now ? broker_vhost_info(now)->default_queue_type : "";
         set_queue_type(v, own_type[0] ? own_type : implied_queue_type(p, name));

@@ -14,8 +14,7 @@
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
 
-struct export
-{
+struct export {
     struct mgmt *mgmt;
     struct broker *broker;
     struct growth growth;

@@ -246,10 +246,7 @@ static const struct total {
     const char *name;
     size_t offset;
 } totals[] = {
-#define TOTAL(field)                                                                                         \
-    {                                                                                                        \
-#field, offsetof(struct message_change, field)                                                       \
-    }
+#define TOTAL(field) {#field, offsetof(struct message_change, field)}
     TOTAL(job.searched),  TOTAL(job.matched), TOTAL(job.skipped),    TOTAL(job.unreadable),
     TOTAL(job.undecoded), TOTAL(removed),     TOTAL(copied),         TOTAL(copied_bytes),
     TOTAL(counted),       TOTAL(waited_ms),   TOTAL(job.history_ms), TOTAL(job.copying_steps),

@@ -8,10 +8,7 @@
 
 enum property_kind { KIND_TEXT, KIND_OCTET, KIND_TIMESTAMP, KIND_TABLE };
 
-#define PROPERTY(field, flag, kind)                                                                          \
-    {                                                                                                        \
-#field, flag, kind, offsetof(struct content_properties, field)                                       \
-    }
+#define PROPERTY(field, flag, kind) {#field, flag, kind, offsetof(struct content_properties, field)}
 
 static const struct property {
     const char *name;

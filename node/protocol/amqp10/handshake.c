@@ -370,11 +370,15 @@ static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, 
 }
 
 #define SESSION_PROTOCOL(listed)                                                                             \
-    {                                                                                                        \
-        .name = (listed), .describe = describe, .close = close_session, .login_done = login_done,            \
-        .holds_deliveries = holds_deliveries, .access_answered = access_answered,                            \
-        .access_changed = access_changed, .alarms_changed = alarms_changed, .cursor_open = cursor_open,      \
-        .cursor_step = cursor_step                                                                           \
-    }
+    {.name = (listed),                                                                                       \
+     .describe = describe,                                                                                   \
+     .close = close_session,                                                                                 \
+     .login_done = login_done,                                                                               \
+     .holds_deliveries = holds_deliveries,                                                                   \
+     .access_answered = access_answered,                                                                     \
+     .access_changed = access_changed,                                                                       \
+     .alarms_changed = alarms_changed,                                                                       \
+     .cursor_open = cursor_open,                                                                             \
+     .cursor_step = cursor_step}
 const struct session_protocol amqp10_session_protocols[2] = {SESSION_PROTOCOL("AMQP 1-0"),
                                                              SESSION_PROTOCOL("Web AMQP 1-0")};

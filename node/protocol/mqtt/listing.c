@@ -85,11 +85,15 @@ static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, 
 }
 
 #define PROTOCOL(text)                                                                                       \
-    {                                                                                                        \
-        .name = (text), .describe = describe, .close = close_session, .login_done = mqtt_login_done,         \
-        .access_answered = access_answered, .access_changed = access_changed,                                \
-        .alarms_changed = alarms_changed, .cursor_open = cursor_open, .cursor_step = cursor_step             \
-    }
+    {.name = (text),                                                                                         \
+     .describe = describe,                                                                                   \
+     .close = close_session,                                                                                 \
+     .login_done = mqtt_login_done,                                                                          \
+     .access_answered = access_answered,                                                                     \
+     .access_changed = access_changed,                                                                       \
+     .alarms_changed = alarms_changed,                                                                       \
+     .cursor_open = cursor_open,                                                                             \
+     .cursor_step = cursor_step}
 
 const struct session_protocol *mqtt_session_protocol(uint8_t version, bool is_websocket)
 {

@@ -59,7 +59,7 @@ bool mqtt_choose_key(struct mqtt_service *s, struct broker_vhost *v, struct brok
 {
     const struct span filter = mqtt_filter_unshared(t->filter);
     const bool has_dot = memchr(filter.ptr, '.', filter.len) != NULL;
-    t->flags &= (uint8_t) ~(MQTT_HAS_PLAIN_KEY | MQTT_KEY_IS_CHECKED);
+    t->flags &= (uint8_t)~(MQTT_HAS_PLAIN_KEY | MQTT_KEY_IS_CHECKED);
     if (has_dot && !memchr(filter.ptr, '+', filter.len) && mqtt_binding_key_is_cut(s, t->filter)) {
         t->flags |= MQTT_HAS_PLAIN_KEY;
     }

@@ -4,18 +4,9 @@
 #include <strings.h>
 
 #define BINDING "bindings/{vhost}/e/{source}/{destination_type}/{destination}"
-#define DECLARE(kind, path, ...)                                                                             \
-    {                                                                                                        \
-        "declare", kind, "PUT", path, __VA_ARGS__, NULL                                                      \
-    }
-#define DELETE(kind, path, required)                                                                         \
-    {                                                                                                        \
-        "delete", kind, "DELETE", path, required, "", NULL, NULL                                             \
-    }
-#define LIST(kind, path, columns)                                                                            \
-    {                                                                                                        \
-        "list", kind, "GET", path, "", "", NULL, columns                                                     \
-    }
+#define DECLARE(kind, path, ...) {"declare", kind, "PUT", path, __VA_ARGS__, NULL}
+#define DELETE(kind, path, required) {"delete", kind, "DELETE", path, required, "", NULL, NULL}
+#define LIST(kind, path, columns) {"list", kind, "GET", path, "", "", NULL, columns}
 
 // clang-format off
 static const struct admin_command commands[] = {

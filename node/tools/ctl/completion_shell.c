@@ -103,7 +103,7 @@ static void read_bash_line(struct shell_line *line, const char *breaks, const ch
             if (line->quote == '"' && !strchr("\"\\$`", p[1])) {
                 buf_u8(&line->typed, '\\');
             }
-            buf_u8(&line->typed, (uint8_t) * ++p);
+            buf_u8(&line->typed, (uint8_t)*++p);
         } else if (*p == line->quote) {
             line->quote = 0;
         } else if (line->quote != '\'' && (*p == '`' || (*p == '$' && p[1] != '\0' && strchr("'({", p[1])))) {

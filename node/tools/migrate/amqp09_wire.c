@@ -206,8 +206,8 @@ static void send_login(struct amqp09_wire *w)
 
 static void tune(struct amqp09_wire *w, const struct amqp_connection_tune *offer)
 {
-    static const uint8_t heartbeat[AMQP_FRAME_EMPTY_BYTES] = {AMQP_FRAME_HEARTBEAT, [AMQP_FRAME_HEAD_BYTES] =
-                                                                                        AMQP_FRAME_END};
+    static const uint8_t heartbeat[AMQP_FRAME_EMPTY_BYTES] = {AMQP_FRAME_HEARTBEAT,
+                                                              [AMQP_FRAME_HEAD_BYTES] = AMQP_FRAME_END};
     w->frame_max = offer->frame_max == 0 ? FRAME_MAX_BYTES : max_u32(offer->frame_max, FRAME_MIN_BYTES);
     const uint32_t heartbeat_s = offer->heartbeat == 0 ? HEARTBEAT_S : min_u32(offer->heartbeat, HEARTBEAT_S);
     amqp_send_connection_tune_ok(

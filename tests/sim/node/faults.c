@@ -243,7 +243,7 @@ void faults_empty_machine(struct machine *m)
 
 static void cut(struct machine *a, struct machine *b, uint32_t fault, uint64_t until)
 {
-    uint64_t(*cut_until)[WORLD_NODES_MAX] = a->world->cut_until;
+    uint64_t (*cut_until)[WORLD_NODES_MAX] = a->world->cut_until;
     const uint32_t i = a->number - 1, k = b->number - 1;
     cut_until[i][k] = cut_until[k][i] = max_u64(cut_until[i][k], until);
     if (fault == WORLD_BROKEN_LINK) {

@@ -121,7 +121,7 @@ START_TEST(every_range_up_to_a_day_agrees_with_a_full_record)
         uint32_t age, step;
     } ranges[] = {{10 * MINUTE, 1}, {HOUR, MINUTE}, {8 * HOUR, 10 * MINUTE}, {DAY, 30 * MINUTE}};
     enum { TICKS = 2 * DAY };
-    uint64_t(*record)[FIELDS] = calloc(TICKS, sizeof(*record));
+    uint64_t (*record)[FIELDS] = calloc(TICKS, sizeof(*record));
     struct rng rng;
     rng_seed(&rng, (uint64_t)_i);
     const uint32_t first = series_tick;

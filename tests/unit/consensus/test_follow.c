@@ -122,22 +122,10 @@ START_TEST(a_replica_never_leads_an_epoch_of_which_it_has_entries)
 }
 END_TEST
 
-#define WHOLE(epoch, index)                                                                                  \
-    {                                                                                                        \
-        VOTER_COMPLETE, epoch, index, 1                                                                      \
-    }
-#define TORN(epoch, index)                                                                                   \
-    {                                                                                                        \
-        VOTER_INCOMPLETE, epoch, index, 1                                                                    \
-    }
-#define SILENT                                                                                               \
-    {                                                                                                        \
-        VOTER_SILENT, 0, 0, 1                                                                                \
-    }
-#define GONE                                                                                                 \
-    {                                                                                                        \
-        VOTER_GONE, 0, 0, 1                                                                                  \
-    }
+#define WHOLE(epoch, index) {VOTER_COMPLETE, epoch, index, 1}
+#define TORN(epoch, index) {VOTER_INCOMPLETE, epoch, index, 1}
+#define SILENT {VOTER_SILENT, 0, 0, 1}
+#define GONE {VOTER_GONE, 0, 0, 1}
 
 // The first voter is the one that is judged.
 static const struct {

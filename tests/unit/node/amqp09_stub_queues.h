@@ -186,9 +186,9 @@ void queue_session_purge(struct queue_session *s, uint64_t token)
 void queue_session_settle(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
                           enum queue_settle how)
 {
-    static const char *const names[] = {
-        [QUEUE_ACK] = "ack",         [QUEUE_RELEASE] = "release", [QUEUE_RETURN] = "return",
-        [QUEUE_DISCARD] = "discard", [QUEUE_REJECT] = "discard",  [QUEUE_UNSEEN] = "unseen"};
+    static const char *const names[] = {[QUEUE_ACK] = "ack",        [QUEUE_RELEASE] = "release",
+                                        [QUEUE_RETURN] = "return",  [QUEUE_DISCARD] = "discard",
+                                        [QUEUE_REJECT] = "discard", [QUEUE_UNSEEN] = "unseen"};
     assert(!s->is_closed);
     stub_log("%s %s c=%u %llu-%llu\n", names[how], s->queue->name, consumer, (unsigned long long)first,
              (unsigned long long)last);

@@ -9,10 +9,7 @@
 #define LONG_ANNOTATIONS 0x00, 0x80, 0, 0, 0, 0, 0, 0, 0, 0x72, 0xc1, 1, 0
 #define PROPERTIES 0x00, 0x53, 0x74, 0xd1, 0, 0, 0, 4, 0, 0, 0, 0
 #define DATA 0x00, 0x53, 0x75, 0xb0, 0, 0, 0, 10, ANNOTATIONS
-#define MESSAGE(...)                                                                                         \
-    {                                                                                                        \
-        {__VA_ARGS__}, sizeof((uint8_t[]){__VA_ARGS__})                                                      \
-    }
+#define MESSAGE(...) {{__VA_ARGS__}, sizeof((uint8_t[]){__VA_ARGS__})}
 
 static const struct message {
     uint8_t bytes[64];

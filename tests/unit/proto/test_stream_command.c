@@ -4,10 +4,7 @@
 #include "proto/stream/command.h"
 #include "tests/unit/suite.h"
 
-#define BYTES(literal)                                                                                       \
-    {                                                                                                        \
-        (const uint8_t *)(literal), sizeof(literal) - 1                                                      \
-    }
+#define BYTES(literal) {(const uint8_t *)(literal), sizeof(literal) - 1}
 
 static const struct span SUBSCRIBE = BYTES("\0\7\0\1"
                                            "\0\0\0\5"

@@ -42,8 +42,8 @@ static void reach(struct reading *g, int64_t offset)
 {
     struct batch *b = g->in->batch;
     batch_flush(b);
-    const uint64_t notes[STREAM_NOTES] = {
-        [NOTE_REMOTE_END] = (uint64_t)offset, [NOTE_LOCAL_END] = (uint64_t)offset};
+    const uint64_t notes[STREAM_NOTES] = {[NOTE_REMOTE_END] = (uint64_t)offset,
+                                          [NOTE_LOCAL_END] = (uint64_t)offset};
     if (!b->source->failure[0]) {
         stream_in_note_error(g->in,
                              stream_load_store_notes(b->migration, g->in->stream, notes, (uint64_t)offset));

@@ -127,7 +127,7 @@ END_TEST
 START_TEST(a_cell_has_its_width_whatever_the_bytes)
 {
     static const char *const pieces[] = {"a",    " ",    "語", "\u0301", "\u202e", "\x1b",
-                                         "\xff", "\xe8", "\n", "\u200d", "😀",      "\xc2\x9b"};
+                                         "\xff", "\xe8", "\n", "\u200d", "😀",     "\xc2\x9b"};
     uint32_t random = 1;
     for (int round = 0; round < 3000; round++) {
         struct buf name = {0};
