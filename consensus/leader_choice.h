@@ -6,7 +6,6 @@
 // has lost chunks. docs/internals/stream-internals.md explains the exceptions.
 #pragma once
 #include "consensus/quorum.h"
-#include <stdbool.h>
 #include <stdint.h>
 
 enum voter_standing {

@@ -5,7 +5,6 @@
 // `voters` is the number of the group's voters, and `present` says how many of them are up, have answered or
 // have an entry. Learners belong to neither. These are pure functions, which any thread may call.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 // Both functions get at least one voter. Any voters that can elect must share one with any that can commit,

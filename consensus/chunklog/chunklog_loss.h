@@ -4,7 +4,6 @@
 // A loss is a chunk that was given up, or chunks before an only replica's last checkpoint that recovery does
 // not find. Later ones cannot be told from a torn write. Thread: as in chunklog.h.
 #pragma once
-#include <stdbool.h>
 
 struct chunklog;
 

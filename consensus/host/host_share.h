@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The share of a flooded group (docs/internals/sharing.md). Thread: the group's worker.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct group;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Keeps leaders away from nodes that have stepped back (consensus/peer/slowness.h). Thread: the worker's.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct host;

@@ -5,7 +5,6 @@
 //
 // Pure: time and measurements come in as arguments. Owner thread: worker 0.
 #pragma once
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -2,7 +2,6 @@
 // Keeps a large entry out of the log until the volume has room for it (docs/internals/storage.md, "A full
 // disk"). Thread: the log's worker, unless a comment says otherwise.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct glog;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Which parts of a backlog stay in the kernel's page cache.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct store;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the store's use of the disk means for the rest of the node.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct store;

@@ -2,7 +2,6 @@
 // How long the last batches took, and whether it pays to overlap their syncs. It does on a disk that is far
 // away, such as a cloud volume. On a fast disk, or one that is slow because it is busy, it only adds work.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 enum {

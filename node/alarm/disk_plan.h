@@ -4,7 +4,6 @@
 // The reserves are multiples of the size of a WAL file, so that size decides everything. It starts small and
 // doubles with use, up to a limit that follows the volume. See docs/internals/storage.md, "A full disk".
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct disk_volume {

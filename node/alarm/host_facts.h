@@ -2,7 +2,6 @@
 // What the host allows this process, found by trying it. A driver: these functions wait for the kernel and
 // for disks, so no worker calls them.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 enum { HOST_SLOW_SYNC_US = 100000 };

@@ -2,7 +2,6 @@
 // The file systems that hold a node's data. Any subdirectory of the data directory may be a mount point or a
 // link to another file system. These functions wait for the kernel.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct volume {

@@ -5,7 +5,6 @@
 // A program with duties or an interruption must wait on one thread only. Without them, any thread may.
 #pragma once
 #include <poll.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 enum {

@@ -6,7 +6,6 @@
 #pragma once
 #include "node/base/env.h"
 #include <stdatomic.h>
-#include <stdbool.h>
 
 enum {
     CLUSTER_TIME_STEP_MS = 1000,    // A wall clock that leaves the monotonic clock by more has been set.

@@ -6,7 +6,6 @@
 //
 // Owner thread: the loop's.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 #include <uv.h>
 

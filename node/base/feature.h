@@ -3,7 +3,6 @@
 // table in features.def and the decoders know the numbers. Any thread.
 #pragma once
 #include "node/base/level.h"
-#include <stdbool.h>
 #include <stdint.h>
 
 enum feature {

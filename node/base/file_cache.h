@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the page cache holds of a file. Thread: any that may block.
 #pragma once
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

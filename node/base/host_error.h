@@ -12,7 +12,6 @@
 //   failed write  RC_IO            Any other failed write or sync     Nothing more is written.
 #pragma once
 #include "node/base/rc.h"
-#include <stdbool.h>
 
 enum host_call {
     HOST_CALL_ACCESS,  // Its failure loses no data: open, stat, read, list, allocate, rename, link, unlink,

@@ -5,7 +5,6 @@
 // never shared with another process. A host name is looked up on the calling thread.
 #pragma once
 #include "node/base/rc.h"
-#include <stdbool.h>
 #include <stdint.h>
 
 struct listen_request {

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A state machine has a table with the states to which each state may move.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 #define MOVE_TO(state) (UINT32_C(1) << (state))

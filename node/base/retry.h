@@ -5,7 +5,6 @@
 // is due at once. It holds no resource, so its owner includes `at_ns` in the deadline that it already has.
 // Thread: the owner's.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 enum retry_policy {

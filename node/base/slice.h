@@ -5,7 +5,6 @@
 // Thread: a task runs on the worker that started it.
 #pragma once
 #include "node/base/env.h"
-#include <stdbool.h>
 
 // Does one small piece of work, such as one object, and returns whether there is more. Anything may change
 // between two steps, so a step must not keep a pointer to an object that it does not own.

@@ -11,7 +11,6 @@
 // Any thread. All atomics are relaxed: they guard no other memory, and a race only grants a little too much.
 #pragma once
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 // The sizes are the kernel's, which include its overhead and are twice what SO_RCVBUF is given.

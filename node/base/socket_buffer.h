@@ -5,7 +5,6 @@
 // Before Linux 5.14, a buffer whose size was once set is never tuned by the kernel again, and cannot grow
 // beyond net.core.rmem_max or wmem_max. Thread: the socket's owner, except that any may measure.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct socket_buffers {

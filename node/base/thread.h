@@ -4,7 +4,6 @@
 #include "node/base/rc.h"
 #include <pthread.h>
 #include <semaphore.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 // As pthread_create. A failure is reported (host_trouble.h), and gives RC_EXHAUSTED.

@@ -2,7 +2,6 @@
 // Reads a point in time as an operator writes it. Any thread.
 #pragma once
 #include "node/base/rc.h"
-#include <stdbool.h>
 #include <stdint.h>
 
 // Gives milliseconds since 1970. The text is an age before `now_ms`, such as "2h" or "1h30m", a date of

@@ -8,7 +8,6 @@
 //
 // Owner thread: that of the struct that holds the heap.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct timer {

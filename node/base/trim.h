@@ -3,7 +3,6 @@
 //
 // Thread: any.
 #pragma once
-#include <stdbool.h>
 
 // Asks for a trim. In a program where no thread calls trim_if_asked, it trims at once.
 void trim_ask(void);

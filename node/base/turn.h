@@ -7,7 +7,6 @@
 // and never runs out of time, which keeps the simulator deterministic.
 #pragma once
 #include "node/base/env.h"
-#include <stdbool.h>
 
 enum {
     TURN_LOG_MS = 250,  // A longer turn is logged. After a second, other nodes would suspect this one.

@@ -10,7 +10,6 @@
 #include <libgen.h>
 #include <limits.h>
 #include <linux/capability.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/fsuid.h>

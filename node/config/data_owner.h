@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Keeps root from leaving files that the node's own user cannot use.
 #pragma once
-#include <stdbool.h>
 #include <sys/stat.h>
 
 // Looks at the directory, or at the nearest one above it that exists.

@@ -5,7 +5,6 @@
 // them, such as "rabbit.ssl_options.verify". Without a rule, each name adds itself to the key of the path
 // above.
 #pragma once
-#include <stdbool.h>
 
 enum erlang_form {
     FORM_PLAIN,          // One value, a list of values, or further pairs.

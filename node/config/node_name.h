@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a node's name means on this host, and the name under which RabbitMQ's users look for it. Any thread.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct node_name {

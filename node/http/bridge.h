@@ -2,7 +2,6 @@
 // What a server tells the bridge of a client's socket about the request on it. Each function accepts NULL,
 // which stands for a client that has gone.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct bridge;

@@ -5,7 +5,6 @@
 // deliveries as failed. So after a while a remote source is read on, and its deliveries are ignored until
 // they can be requeued. The prefetch count bounds how many come.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 enum { BLOCKAGE_PAUSE_MS = 10000 };

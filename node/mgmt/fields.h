@@ -7,7 +7,6 @@
 #pragma once
 #include "node/mgmt/mgmt.h"
 #include <jansson.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 // Returns "" for an absent text.

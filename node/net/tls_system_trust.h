@@ -3,7 +3,6 @@
 #pragma once
 #include "node/base/rc.h"
 #include <openssl/x509.h>
-#include <stdbool.h>
 
 // Adds them to `store`. SSL_CERT_FILE and SSL_CERT_DIR name others, as they do for any user of OpenSSL.
 MUST_USE bool tls_system_trust_load(X509_STORE *store);

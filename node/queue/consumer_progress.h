@@ -4,7 +4,6 @@
 //
 // Thread: the worker of the consumer's connection.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct queue_session;

@@ -2,7 +2,6 @@
 // How much some queues keep, by age, and which of it has to go to free a given amount. Censuses can be added,
 // so queues on any workers and nodes give way together, the oldest messages first. Pure; any thread.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 enum kept_unit { KEPT_BYTES, KEPT_MESSAGES };

@@ -7,7 +7,6 @@
 // Thread: the worker's.
 #pragma once
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 struct queue_service;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Nodes on which a worker or the disk has stopped. Thread: the worker's.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct queue_service;

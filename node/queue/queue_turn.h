@@ -2,7 +2,6 @@
 // The two halves of queue_service_turn, for a worker that serves its queues before and after host_turn. It
 // runs the timers once, and asks queue_service_next at the end of its turn.
 #pragma once
-#include <stdbool.h>
 
 struct queue_service;
 

@@ -7,7 +7,6 @@
 #pragma once
 #include "node/base/buf.h"
 #include "node/base/span.h"
-#include <stdbool.h>
 
 struct queue_settings;
 

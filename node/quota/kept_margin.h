@@ -3,7 +3,6 @@
 //
 // Kept messages leave a margin free. On a node that is too small for that, they leave as much as they take.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 enum { KEPT_FREEING_MS = 5000 };  // What has given way may take this long to show as free.

@@ -6,7 +6,6 @@
 #include "node/base/rc.h"
 #include <jansson.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 struct node;

@@ -2,7 +2,6 @@
 // The start that imports RabbitMQ's data (docs/reference/importing.md). Main thread.
 #pragma once
 #include "node/base/rc.h"
-#include <stdbool.h>
 
 struct node;
 

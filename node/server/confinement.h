@@ -4,7 +4,6 @@
 // the service. Main thread.
 #pragma once
 #include "node/base/buf.h"
-#include <stdbool.h>
 
 // Returns true and appends why, if the unit hides the folder, makes it read-only, or deletes it at each stop.
 bool confinement_forbids_folder(const char *folder, struct buf *why);

@@ -2,7 +2,6 @@
 // Peer discovery by DNS. Main thread: these functions block on the resolver.
 #pragma once
 #include "node/base/rc.h"
-#include <stdbool.h>
 
 struct node;
 

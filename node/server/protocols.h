@@ -3,7 +3,6 @@
 //
 // Thread: that worker's.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct node_worker;

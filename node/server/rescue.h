@@ -3,7 +3,6 @@
 // thread.
 #pragma once
 #include "node/base/rc.h"
-#include <stdbool.h>
 
 struct node;
 

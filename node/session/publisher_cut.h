@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a worker's publishers know of the links between nodes. Thread: the worker's.
 #pragma once
-#include <stdbool.h>
 
 struct publisher;
 struct session_service;

@@ -4,7 +4,6 @@
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 #include <assert.h>
-#include <stdbool.h>
 
 static const uint64_t BURST_NS = NS_PER_S;
 static const uint64_t DEBT_MAX_NS = NS_PER_S * 86400 * 365;  // This keeps the sums from overflowing.

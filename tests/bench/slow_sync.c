@@ -5,7 +5,6 @@
 // be measured on both disks. The file is then made one byte long, which shows that the library is at work.
 // Syncs of different threads are delayed side by side. Writes through O_DSYNC or io_uring are not delayed.
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
 #include <unistd.h>

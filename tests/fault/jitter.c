@@ -4,7 +4,6 @@
 // A node that has the text JITTER_SLOW_NODE in an argument also has a slow disk, and so lags.
 #define _GNU_SOURCE 1
 #include <errno.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>

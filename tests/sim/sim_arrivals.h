@@ -5,7 +5,6 @@
 // paused node while the queue gives that node up and repeats the message to another channel.
 #pragma once
 #include <assert.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 struct sim_arrivals {

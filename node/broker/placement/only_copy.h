@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Which confirmed messages would go with a node's disk. Thread: the broker's.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct broker;

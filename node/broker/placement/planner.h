@@ -7,7 +7,6 @@
 #pragma once
 #include "consensus/quorum.h"
 #include "node/base/limits.h"
-#include <stdbool.h>
 #include <stdint.h>
 
 enum { PLANNER_SAFE_SIZE = 3 };  // The fewest replicas that survive the loss of one.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Commands that arrive while the node starts, or after it has left its cluster. Worker 0.
 #pragma once
-#include <stdbool.h>
 
 struct mgmt;
 struct mgmt_request;

@@ -9,7 +9,6 @@
 // queue.
 #pragma once
 #include <jansson.h>
-#include <stdbool.h>
 
 // A backlog that lasts longer than so many windows at its present pace is not being worked off.
 enum { DRAIN_WINDOWS = 10 };

@@ -6,7 +6,6 @@
 // all its deliveries are settled, so memory is proportional to the unsettled ones, and a consumer that has
 // met no gap allocates nothing.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct delivery_run {

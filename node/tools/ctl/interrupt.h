@@ -2,7 +2,6 @@
 // Ctrl-C, SIGTERM and a hangup ask a long command to stop at its next safe point, so that it can say how far
 // it has come, or undo what it has begun.
 #pragma once
-#include <stdbool.h>
 
 // The signal with the number `fatal_count`, counted from 1, ends the program at once.
 void interrupt_catch(int fatal_count);

@@ -2,7 +2,6 @@
 // Reads a password from a file or, without showing it, from a terminal.
 #pragma once
 #include <jansson.h>
-#include <stdbool.h>
 #include <stdio.h>
 
 // Gives the next line without its end. Returns NULL if there is none (`is_empty`) or it is not UTF-8 text.

@@ -5,7 +5,6 @@
 // lies between them, such as exchanges, dead-lettering or links. They only know what that path may do.
 #pragma once
 #include <jansson.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 enum { SINKS_MAX = 10, ROUTES_MAX = 10, TOPOLOGY_NAME_BYTES = 32 };

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The size limit of the metadata store, which a simulated run would never reach.
 #pragma once
-#include <stdbool.h>
 
 struct world;
 // While it is set, the store takes only commands that free space. All nodes must be ready.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A folder of the data directory on a volume of its own, which can be slow by itself.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct world;

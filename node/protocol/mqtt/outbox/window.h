@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // How many deliveries a client may have unacknowledged, and how many it has. Owner thread: the worker's.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct mqtt_client;

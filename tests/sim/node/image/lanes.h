@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Looks into the packets that a worker's streams have yet to send to other nodes.
 #pragma once
-#include <stdbool.h>
 #include <stdint.h>
 
 struct queue_service;
