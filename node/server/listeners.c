@@ -234,9 +234,10 @@ static void describe(json_t *all, const char *address, const char *protocol, con
                      const char *exposed_by)
 {
     const char *colon = strrchr(address, ':');
-    json_array_append_new(all, json_pack("{s:s, s:s%, s:i, s:s, s:s*}", "protocol", protocol, "interface",
-                                         address, (size_t)(colon - address), "port", atoi(colon + 1),
-                                         "purpose", purpose, "exposed_by", exposed_by));
+    json_array_append_new(all,
+                          json_pack("{s:s, s:s%, s:i, s:s, s:s*}", "protocol", protocol, "interface", address,
+                                    (size_t)(colon - address), "port", (int)strtol(colon + 1, NULL, 10),
+                                    "purpose", purpose, "exposed_by", exposed_by));
 }
 
 json_t *listeners_json(void *node)

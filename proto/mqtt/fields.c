@@ -93,9 +93,6 @@ bool mqtt_property_next(struct reader *r, struct mqtt_property *out)
     }
     *out = (struct mqtt_property){.id = reader_u8(r)};
     switch (out->id < MQTT_PROPERTY_IDS ? kinds[out->id].type : UNKNOWN) {
-    case UNKNOWN:
-        r->is_bad = true;
-        break;
     case FLAG:
         out->number = reader_u8(r);
         break;
@@ -117,6 +114,9 @@ bool mqtt_property_next(struct reader *r, struct mqtt_property *out)
     case PAIR:
         out->bytes = mqtt_read_text(r);
         out->value = mqtt_read_text(r);
+        break;
+    default:
+        r->is_bad = true;
         break;
     }
     return !r->is_bad;

@@ -73,16 +73,18 @@ static void log_out(amqp_connection_state_t c)
 
 int main(int argc, char **argv)
 {
-    if (argc != 5 || atoi(argv[3]) < 1) {
+    const long body_bytes = argc == 5 ? strtol(argv[3], NULL, 10) : 0;
+    if (body_bytes < 1) {
         fputs("Usage: direct_reply PORT QUEUE BODY_BYTES SECONDS\n", stderr);
         return 64;
     }
+    const int port = (int)strtol(argv[1], NULL, 10);
     const char *queue = argv[2];
-    const amqp_bytes_t body = amqp_bytes_malloc((size_t)atoi(argv[3]));
+    const amqp_bytes_t body = amqp_bytes_malloc((size_t)body_bytes);
     require(body.bytes, "malloc");
     memset(body.bytes, 'r', body.len);
-    amqp_connection_state_t server = consume(atoi(argv[1]), queue, true);
-    amqp_connection_state_t caller = consume(atoi(argv[1]), REPLY_QUEUE, false);
+    amqp_connection_state_t server = consume(port, queue, true);
+    amqp_connection_state_t caller = consume(port, REPLY_QUEUE, false);
     pthread_t thread;
     require(pthread_create(&thread, NULL, serve, server) == 0, "pthread_create");
     call(caller, queue, body);  // The first one opens the queue.

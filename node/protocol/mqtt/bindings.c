@@ -272,6 +272,7 @@ static bool find_stale_from(struct mqtt_client *c, const struct mqtt_terms *t, u
                                   .qos = qos,
                                   .keys = {mqtt_binding_key(c->service, t, &storage[0]),
                                            mqtt_binding_key(c->service, &other, &storage[1])}};
+    // NOLINTNEXTLINE(bugprone-too-small-loop-variable): the bound is a small constant.
     for (; search.qos < MQTT_SESSION_QUEUES; search.qos++) {
         const bool is_own = mqtt_sources_own(&c->sources, search.qos) || c->is_lasting;
         const struct broker_queue *q =

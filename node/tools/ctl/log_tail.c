@@ -39,7 +39,7 @@ static json_t *open_log(struct target *t, char path[PATH_MAX], FILE **out)
 static json_t *last_lines(FILE *f, uint64_t count)
 {
     if (fseek(f, -TAIL_BYTES_MAX, SEEK_END) != 0) {
-        rewind(f);
+        fseek(f, 0, SEEK_SET);
     }
     json_t *rows = json_array();
     char *line = NULL;

@@ -397,7 +397,7 @@ int getaddrinfo(const char *host, const char *service, const struct addrinfo *hi
         return error;
     }
     struct sockaddr_in in = {.sin_family = strcmp(host, "::") == 0 ? AF_INET6 : AF_INET,
-                             .sin_port = htons(service ? (uint16_t)atoi(service) : 0)};
+                             .sin_port = htons(service ? (uint16_t)strtoul(service, NULL, 10) : 0)};
     if (in.sin_family == AF_INET && !resolve(host, &in.sin_addr)) {
         return EAI_NONAME;
     }
