@@ -13,7 +13,9 @@ jobs:
   build:
     strategy:
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        include:
+          - {runner: ubuntu-24.04, platform: linux-64}
+          - {runner: ubuntu-24.04-arm, platform: linux-aarch64}
     runs-on: ${{ matrix.runner }}
     # Its libraries run on glibc 2.34.
     container: debian:12
@@ -22,6 +24,19 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      # The profile-guided server needs GCC 16, which Debian 12 lacks (docs/reference/releases.md).
+      - uses: mamba-org/setup-micromamba@v2
+        id: gcc
+        with:
+          environment-name: gcc
+          create-args: gcc_impl_${{ matrix.platform }}=16
+          init-shell: none
+      - name: Choose the compiler
+        env:
+          GCC_FOLDER: ${{ steps.gcc.outputs.environment-path }}
+        run: |
+          flags="--sysroot=/ -specs=builtin.specs -Wl,-rpath-link=/usr/lib/$(uname -m)-linux-gnu"
+          echo "CC=$GCC_FOLDER/bin/$(uname -m)-conda-linux-gnu-gcc $flags" >>"$GITHUB_ENV"
       - name: Compare the tag with the version
         run: grep -F "WARREN_VERSION \"${GITHUB_REF_NAME#v}\"" node/base/version.h
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && make dist PGO=1

@@ -97,7 +97,7 @@ def test_needrestart_leaves_the_service_alone(tmp_path):
 
 
 @pytest.mark.long
-def test_the_package_names_its_libraries_and_holds_the_service():
+def test_the_package_names_its_libraries_and_holds_the_service(tmp_path):
     make_built("deb")
     version = run(os.path.join(build, "warren"), "--version").split()[1]
     package = os.path.join(build, f"warren_{version}_{run('dpkg', '--print-architecture').strip()}.deb")
@@ -108,6 +108,8 @@ def test_the_package_names_its_libraries_and_holds_the_service():
                  "lib/systemd/system/warren-backup.timer",
                  "usr/share/warren/monitoring/alerts.yml", "usr/share/warren/monitoring/dashboard.json"):
         assert re.search(rf"root/root .* \./{path}$", listing, re.M), path
+    run("dpkg-deb", "--extract", package, tmp_path)
+    assert not re.search("RPATH|RUNPATH", run("readelf", "--dynamic", *tmp_path.glob("usr/bin/warren*")))
     conffiles = run("dpkg-deb", "--info", package, "conffiles").split()
     assert "/etc/needrestart/conf.d/warren.conf" in conffiles
     assert sorted(conffiles) == sorted(re.findall(r"^-.* \.(/etc/.*)$", listing, re.M))
