@@ -161,7 +161,7 @@ cluster-reset:
 
 # The broker's CPU time for n and 10 n objects. DIMENSIONS chooses some, such as "bindings fanout".
 .PHONY: bench-scaling
-bench-scaling: all
+bench-scaling: all short-test-deps
 	@WARREN_BUILD=$(BUILD_PATH) tests/bench/scaling.py $(DIMENSIONS)
 
 # The data of `make cluster` stays.

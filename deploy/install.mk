@@ -88,6 +88,7 @@ rpm: packaged-server
 # The manual as a site, which opens from disk: $(B)/site/index.html.
 docs:
 	@$(DEPENDENCIES) install docs
+	@tests/install-deps --docs
 	@deploy/site/build.py $(B)/site
 
 # The files of a release (docs/reference/releases.md).
@@ -98,6 +99,7 @@ IMAGE_FLAGS ?=
 dist:
 	@deploy/make-dist check $(ENGINE)
 	@$(DEPENDENCIES) install deb portable rpm docs
+	@tests/install-deps --docs
 	@$(MAKE) --no-print-directory deb portable rpm docs
 	@deploy/make-dist write $(CONTAINER_ENGINE) $(B) $(VERSION) $(IMAGE) $(IMAGE_FLAGS)
 

@@ -2,6 +2,7 @@
 import gc
 import os
 import shutil
+import sys
 
 import pytest
 
@@ -12,6 +13,8 @@ from warren import Cluster
 pytest_plugins = ["durations", "schedule", "own_vhost", "programs", "sample", "short_run", "sizes", "tally"]
 # An ordinary user has no such folder in the PATH, but the tests run tools from there in their own namespaces.
 os.environ["PATH"] += ":/usr/sbin:/sbin"
+# Scripts and the manual's examples get this interpreter, also if its environment was not activated.
+os.environ["PATH"] = f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}"
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Builds the manual into a site that works without a network or a web server. `make docs` runs it."""
 import argparse
 import html
@@ -82,7 +82,7 @@ def run_mkdocs(top: Path, work: Path, split: Subjects) -> None:
     settings = {"INHERIT": str(HERE / "mkdocs.yml"), "docs_dir": "sources", "site_dir": "site",
                 "theme": {"custom_dir": str(HERE / "theme")}, "nav": navigation(top, split)}
     (work / "mkdocs.yml").write_text(json.dumps(settings))
-    done = subprocess.run(["mkdocs", "build"], cwd=work, capture_output=True, text=True)
+    done = subprocess.run([sys.executable, "-m", "mkdocs", "build"], cwd=work, capture_output=True, text=True)
     if done.returncode != 0:
         sys.exit(done.stdout + done.stderr)
 

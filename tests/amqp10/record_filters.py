@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Records what the filter expressions of test_amqp10_filters.py select in a running RabbitMQ."""
 import argparse
 import json

@@ -1,7 +1,7 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Records rabbitmq_costs.json: the worst step of each operation, for each application, on three real nodes.
 
-    /usr/bin/python3 tests/applications/record_costs.py [ROW...]
+    python3 tests/applications/record_costs.py [ROW...]
 
 Run it after a change of a row or a worker, and for a new version of RabbitMQ. It needs root.
 """

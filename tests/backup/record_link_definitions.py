@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Makes definitions/rabbitmq-4.3-links.json: defines shovels and federation in a RabbitMQ, and exports them.
 
     tests/backup/record_link_definitions.py AMQP_PORT HTTP_PORT

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Compares the message rate of a user of the HTTP back end, behind the cache, with that of a stored user.
 
 Both run in turn on the same node. The service answers after a delay, and permissions are kept only briefly,

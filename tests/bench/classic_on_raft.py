@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Runs each load of compare.py that has a quorum queue, in turn with a classic queue on raft."""
 import argparse
 import contextlib

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Volumes that allow 3,000 requests and 125 MB a second, as a cloud's do. They need root.
 
     tests/bench/cloud_disk.py COMMAND...    runs a benchmark with WARREN_TEST_DIR on one such volume

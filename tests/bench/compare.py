@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures Warren and RabbitMQ in turn, on two disks, and prints the main tables of performance.md."""
 import argparse
 import contextlib

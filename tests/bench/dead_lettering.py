@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures dead-lettering in bulk on three nodes of Warren, and with --rabbitmq also of RabbitMQ.
 
 Consumers take a backlog of persistent messages, and then reject it with one basic.nack for each channel. The

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the time from `warren --dev` to a confirmed message, beside nats-server with JetStream.
 
   tests/bench/dev_start.py [--runs N] [--nats PROGRAM]

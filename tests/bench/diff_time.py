@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Times diff_definitions on one node, with no difference and with one in every object."""
 import argparse

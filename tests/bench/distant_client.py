@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the rate of one publisher, and then of one consumer, over a long round trip. It needs root.
 
 The client runs on the host of n2, and uses a classic queue of n1.

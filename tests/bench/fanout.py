@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the deliveries per second of a fanout to many queues, on each broker in turn.
 
 One publisher keeps a window of unconfirmed messages. Every queue has a consumer with a prefetch of 200, and

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures ordered message groups beside a plain quorum queue, and beside RabbitMQ's way to order by key.
 
 That way is a consistent-hash exchange, which needs its plugin, with a quorum queue and a single active

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the share of a node's CPU time that the history takes while many queues are active. Needs perf.
 
 A publisher sends one message to each queue in turn, so that every message touches another queue's history.

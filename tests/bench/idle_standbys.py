@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the CPU time that idle standbys cost, summed over the nodes of each site.
 
 Each vhost has a quorum queue and a classic queue, and with --streams a stream too.

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the memory of idle MQTT subscribers, and how long all of them take to reconnect and subscribe."""
 import argparse
 import contextlib

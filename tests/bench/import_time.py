@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Times a start on RabbitMQ's directory until the first delivery, and `migrate` of the same messages."""
 import argparse

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Counts what a node does for a confirmed and acknowledged message, with callgrind.
 
 Each BUILD is a folder with a server. The first one's warren-perf makes the load. The profiles are kept as

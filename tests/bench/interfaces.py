@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Times each feature through each interface that has it, on a small and a large input, beside RabbitMQ.
 
 It starts one node of each broker, which needs root for RabbitMQ, and takes about two minutes.

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the rate of a quorum queue that keeps its messages, and the memory of a kept message.
 
 The rate is that of three nodes, with bodies of 1 kB and a window and a prefetch of 1,000.

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the memory of an idle node, and how much it grows for each queue, message and connection."""
 import argparse
 import contextlib

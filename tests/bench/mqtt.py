@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures MQTT on Warren, Mosquitto and RabbitMQ in turn, and prints a table."""
 import argparse
 import contextlib

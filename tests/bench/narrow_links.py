@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures a catch-up over narrow links, and a quiet queue's confirms beside floods. It needs root."""
 import argparse
 import re

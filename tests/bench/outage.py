@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Plays an outage of the consumers on three nodes, and prints a table.
 
 A backlog builds, partly while one node is down. That node returns and another one dies. Then all crash and

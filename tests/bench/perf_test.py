@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Runs RabbitMQ's PerfTest and Stream PerfTest on three nodes of each broker, and prints a table.
 
 Each tool has its default options, apart from the address and the time. This needs Java and Maven.

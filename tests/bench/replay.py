@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures replays of a stream on three nodes of Warren and of RabbitMQ, in turn.
 
 The first loads are those of compare.py. In the last two, a publisher writes 50,000 messages a second, and a

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Shows how the broker's CPU time grows from n to 10 n objects of each kind, and what more workers cost.
 

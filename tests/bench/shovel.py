@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures a shovel between two quorum queues of a running broker, which may be Warren or RabbitMQ.
 
     tests/bench/shovel.py --nodes 5672:15672 5673:15673 5674:15674 --kill 'deploy/local-cluster kill {name}'

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures what the clients of a healthy node wait while another node is slow, silent or dead.
 
 Each of three nodes is sick in turn. A cell has the worst of the turns, in ms: the median wait in the second

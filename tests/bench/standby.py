@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures a standby vhost behind a long round trip, beside idle queues and a deep backlog.
 
 Both sites run on this machine. With few cores the standby takes processor time from its primary, so the

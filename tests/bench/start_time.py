@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the time from a container's start to the line "Server startup complete" on its standard output.
 
   tests/bench/start_time.py [--rabbitmq ROOT] [--runs N]

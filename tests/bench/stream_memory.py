@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Writes ten times a node's memory limit to streams, and prints the longest wait for a confirm.
 
 Each node gets a control group of its own, which counts its page cache as a container's does. It needs root.

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures streams on three nodes: many of them, late readers, and what a message costs.
 
 syncs    32 streams against 32 quorum queues. Each has a publisher that awaits every confirm, and each sync

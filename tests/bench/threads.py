@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures the CPU time of each kind of thread for each message, with several numbers of workers.
 
 Three nodes run quorum queues with a publisher and a consumer each. The first node has all clients and

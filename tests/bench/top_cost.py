@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures what `warrenctl top` costs three nodes: their CPU time with it, less that without it."""
 import argparse
 import json

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures how much longer a command takes over --url, with TLS on loopback, than over the command socket."""
 import argparse
 import resource

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Runs the protocol scenarios against Warren and against a real RabbitMQ and prints what differs.
 

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Records how a running RabbitMQ converts messages between its protocols, for test_conversion.py."""
 import argparse
 import json

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Records what a real RabbitMQ 3.13 answers to the scenarios and sessions, or to those that are named.
 
-    /usr/bin/python3 tests/compatibility/record_version_3.py [NAME...]
+    python3 tests/compatibility/record_version_3.py [NAME...]
 
 A transcript goes to recorded/ only if it differs from RabbitMQ 4.3's in tests/clients/expected/.
 The answers to a session of AMQP 1.0, MQTT or STOMP go to recorded/sessions/.

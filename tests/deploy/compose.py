@@ -1,6 +1,6 @@
 """Builds the image and runs docker-compose.yaml with a real Docker engine. Not part of `make test`; about ten minutes.
 
-  /usr/bin/python3 -m pytest -s tests/deploy/compose.py
+  python3 -m pytest -s tests/deploy/compose.py
 
 Uses the engine that DOCKER_HOST or the default socket leads to. Where none runs, root starts one of its own (lib/engine.py).
 The image is built on debian:12-slim if the running engine can pull it, else on a base made with debootstrap from the package mirror of

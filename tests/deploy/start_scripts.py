@@ -1,6 +1,6 @@
 """Public set-ups for RabbitMQ clusters, run on the image `drop-in` in a real engine.
 
-  /usr/bin/python3 -m pytest tests/deploy/start_scripts.py
+  python3 -m pytest tests/deploy/start_scripts.py
 
 Each row of SET_UPS restates the steps of one set-up, with shorter pauses, and names the repository on
 GitHub that has it. Nothing is compiled: the images are the Dockerfile's last stages with the programs under

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Records api_shapes.txt from three RabbitMQ nodes on 127.0.0.1 with the plugins for streams and management.
 
 Run it after a change of tests/lib/api_scenario.py, and for a new version of RabbitMQ.

@@ -56,15 +56,13 @@ def test_messages_that_are_older_than_a_ttl_policy_keep_their_deadline(box, volu
         wait_until(lambda: node.counts()["old"] == 0, "the new message to expire")
 
 
-@pytest.mark.alone
-def test_celery_5_7_runs_a_task_behind_six_countdowns(box, volume, tmp_path):
+@pytest.mark.long
+def test_celery_runs_a_task_behind_six_countdowns(box, volume, tmp_path):
     """It chooses its QoS by the announced version."""
-    python, library = [sys.executable, "-m"], tmp_path / "library"
-    subprocess.run([*python, "pip", "install", "--no-compile", "--target", library, "celery==5.7.0"],
-                   check=True)
+    python = [sys.executable, "-m"]
     with NodeOnVolume(box, volume) as node:
         node.start()
-        env = {**os.environ, "PYTHONPATH": f"{library}:{Path(__file__).parents[1] / 'compatibility'}",
+        env = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[1] / "compatibility"),
                "BROKER_URL": f"amqp://admin:secret@127.0.0.1:{node.port}", "MARKS": str(tmp_path)}
         subprocess.run([*python, "old_celery_app", *["later:3600"] * 6, "now:0"], env=env, check=True)
         with subprocess.Popen([*python, "celery", "-A", "old_celery_app", "worker", "-c", "1"],

@@ -37,7 +37,7 @@ COMMANDS = {
     "mqtt5": [sys.executable, "paho_worker.py", "mqtt5"],
     "stream": [*JAVA, "StreamWorker"],
 }
-OWN_QUEUE_TYPES = {"celery": "classic", "stream": "stream"}  # Celery 5.2 cannot use a quorum queue.
+OWN_QUEUE_TYPES = {"celery": "classic", "stream": "stream"}  # Celery needs a setting for quorum.
 MAX_PRIORITY = 10  # Of Celery's queues, where they have no type.
 JOB_STEP_S = 0.02
 TEAM_SIZES = {"team": 4, "single_active": 1}

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Tokens, and what a broker lets their bearers do. test_oauth2.py compares Warren with RabbitMQ's recording.
 
 To record again, start RabbitMQ with the plugin rabbitmq_auth_backend_oauth2 and the lines of CONF, and run

@@ -42,6 +42,7 @@ class System:
         """Returns the output and the errors of a script that must succeed. What it starts keeps running."""
         variables = {"PATH": "/usr/local/bin:/usr/bin:/bin" + ("" if user else ":/usr/sbin:/sbin"),
                      "HOME": "/home/user" if user == USER_ID else "/tmp",
+                     "PIP_CERT": "/etc/ssl/certs/ca-certificates.crt",
                      "NODE_EXTRA_CA_CERTS": "/etc/ssl/certs/ca-certificates.crt", **(env or {})}
         done = subprocess.run([shutil.which("nsenter"), f"--target={self.pid}", "--mount", "--pid",
                                f"--setuid={user}", f"--setgid={user}", "/bin/bash", "-ec", script],
@@ -54,6 +55,14 @@ class System:
     def install(self, packages):
         self.shell(f"apt-get update -qq; apt-get install -y -qq --no-install-recommends {packages}", 0,
                    {"DEBIAN_FRONTEND": "noninteractive"})
+
+    def install_python(self):
+        """Adds the Python of the tests and the manual's site, which Debian does not have."""
+        version = Path(top, ".python-version").read_text().strip()
+        link = self.path(f"/usr/local/bin/python{version}")
+        if not link.is_symlink():
+            conda_install(self.path("/opt/python"), "--relocate-prefix", "/opt/python", f"python={version}")
+            link.symlink_to(f"/opt/python/bin/{link.name}")
 
     def check_out(self):
         """Gives the user this checkout's last commit, with its history."""

@@ -1,9 +1,6 @@
-"""Versions 1 and 2 of Eclipse Paho take different arguments."""
+"""Eclipse Paho, whose default is still its deprecated first kind of callbacks."""
+import functools
+
 import paho.mqtt.client as paho
 
-
-def paho_client(client_id="", **options):
-    """A client whose callbacks are those of version 1."""
-    if hasattr(paho, "CallbackAPIVersion"):
-        options["callback_api_version"] = paho.CallbackAPIVersion.VERSION1
-    return paho.Client(client_id=client_id, **options)
+paho_client = functools.partial(paho.Client, paho.CallbackAPIVersion.VERSION2)

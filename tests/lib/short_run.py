@@ -1,13 +1,13 @@
-"""Keeps `make test` to the packages of tests/packages.txt, also on a machine that has the others."""
+"""Keeps `make test` to tests/packages.txt and tests/requirements.txt, also on a machine that has more."""
 import os
 import re
 import sys
 
-# These come from packages-slow.txt and packages-lint.txt.
+# These come from the lists for the slow tests and the linters.
 OTHER_PROGRAMS = {"ansible", "ansible-playbook", "buildah", "chromedriver", "clang-format-22", "debootstrap",
                   "haproxy", "java", "mandoc", "mosquitto", "mvn", "node", "npm", "php", "prometheus",
                   "promtool", "slapadd", "slapd", "systemd-analyze"}
-OTHER_MODULES = ("ansible", "celery", "kombu", "requests", "selenium")
+OTHER_MODULES = ("celery", "kombu", "requests", "selenium")
 
 
 def refuse_other_programs(event, arguments):

@@ -1,6 +1,5 @@
 """Keys and tokens for the OAuth 2 tests. They come from PyJWT and do not depend on Warren."""
 import functools
-import json
 import time
 
 import jwt
@@ -27,15 +26,7 @@ class Key:
         )
 
     def jwk(self, **more):
-        public = self.private.public_key()
-        if isinstance(public, ec.EllipticCurvePublicKey):  # PyJWT 2.6 drops a coordinate's leading zeros.
-            numbers, size = public.public_numbers(), (public.key_size + 7) // 8
-            x, y = (
-                jwt.utils.base64url_encode(n.to_bytes(size, "big")).decode() for n in (numbers.x, numbers.y)
-            )
-            members = {"kty": "EC", "crv": f"P-{public.key_size}", "x": x, "y": y}
-        else:
-            members = json.loads(jwt.algorithms.get_default_algorithms()[self.algorithm].to_jwk(public))
+        members = jwt.get_algorithm_by_name(self.algorithm).to_jwk(self.private.public_key(), as_dict=True)
         return {**members, "kid": self.kid, **more}
 
     def setting(self, directory, prefix="auth_oauth2"):

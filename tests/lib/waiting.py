@@ -1,15 +1,14 @@
 """How a test waits for a condition."""
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 # A limit costs time only when the test fails, so it allows for a very busy machine.
 LIMIT_S = 60
-Result = TypeVar("Result")
 
 
-def wait_until(condition: Callable[[], Result], what: object = "a condition", limit_s: float = LIMIT_S,
-               step_s: float = 0.05, details: str | Callable[[], object] | None = None) -> Result:
+def wait_until[Result](
+        condition: Callable[[], Result], what: object = "a condition", limit_s: float = LIMIT_S,
+        step_s: float = 0.05, details: str | Callable[[], object] | None = None) -> Result:
     """Returns the first true value of `condition`. Fails the test, naming `what`, if none comes in time.
 
     `limit_s` can only lengthen the limit. A shorter one would be an assertion of speed.

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Retakes the pictures of the console in docs/images, from a cluster with invented data."""
 import json
 import random

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Retakes docs/images/top.svg: `warrenctl top` in tmux, with invented data and a killed node."""
 import html
 import re

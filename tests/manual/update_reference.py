@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Rewrites the parts of docs/reference that come from the server's tables. `make manual` runs it."""
 import argparse
 import re

@@ -950,7 +950,7 @@ def test_a_run_that_an_abort_has_overtaken_opens_nothing(s, way):
 @pytest.mark.long
 def test_running_applications_are_switched_to_warren_and_back(s, other, warren, tmp_path):
     from switched_applications import Applications
-    put(other, "vhosts", s.vhost, default_queue_type="classic")  # Celery 5.2 cannot use a quorum queue.
+    put(other, "vhosts", s.vhost, default_queue_type="classic")  # Celery needs a setting for quorum.
     with s.channel(other) as channel:
         Applications.declare(channel)
     s.run("--from", "--prepare")

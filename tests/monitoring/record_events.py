@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Records rabbitmq_events.json from a RabbitMQ on 127.0.0.1 that has the plugins for events, tracing, MQTT,
 STOMP and streams, and no other clients.
 

@@ -44,7 +44,7 @@ def test_paho_goes_on_after_a_crash_of_its_subscribers_node(cluster):
     paho.loop_start()
     payloads = [b"%d" % i for i in range(3 * PAHO_WINDOW)]
     acknowledged = []
-    paho.on_publish = lambda _client, _data, number: acknowledged.append(number)
+    paho.on_publish = lambda _client, _data, number, *_: acknowledged.append(number)
     try:
         cluster.do("kill", "n3")
         for payload in payloads:

@@ -1,7 +1,6 @@
 """Ansible's community.rabbitmq modules set a node up with their default options, and then change nothing."""
 import json
 import subprocess
-import sys
 
 import pytest
 import yaml
@@ -11,6 +10,7 @@ from rabbitmq_tools import Tools
 from waiting import wait_until
 
 pytestmark = pytest.mark.long
+DEBIAN_PYTHON = "/usr/bin/python3"  # Ansible is installed for this one.
 PLUGINS = ["rabbitmq_management", "rabbitmq_prometheus", "rabbitmq_shovel_management"]
 SHOVEL = {"src-uri": "amqp://guest:guest@/%2f", "src-queue": "a", "dest-uri": ["amqp://guest:guest@/%2f"],
           "dest-queue": "b"}
@@ -42,7 +42,7 @@ def tools(box):
 def run_module(tools, module, arguments):
     """Runs a module as Ansible does on the managed host, which is much cheaper than a whole playbook."""
     done = subprocess.run(
-        [sys.executable, "-m", f"ansible_collections.community.rabbitmq.plugins.modules.rabbitmq_{module}"],
+        [DEBIAN_PYTHON, "-m", f"ansible_collections.community.rabbitmq.plugins.modules.rabbitmq_{module}"],
         input=json.dumps({"ANSIBLE_MODULE_ARGS": arguments}), env=tools.env, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     return json.loads(done.stdout)["changed"]
@@ -90,7 +90,7 @@ def test_a_second_run_of_a_playbook_changes_nothing(tools, tmp_path):
     env = {**tools.env, "HOME": str(tmp_path), "LC_ALL": "C.UTF-8", "ANSIBLE_PIPELINING": "true"}
     for changed in (sum(CHANGES), 0):
         done = subprocess.run(["ansible-playbook", "-i", "localhost,", "-c", "local", playbook, "-e",
-                               f"ansible_python_interpreter={sys.executable}"],
+                               f"ansible_python_interpreter={DEBIAN_PYTHON}"],
                               env=env, capture_output=True, text=True, stdin=subprocess.DEVNULL)
         assert done.returncode == 0 and f" changed={changed} " in done.stdout, done.stdout + done.stderr
     check_result(tools)

@@ -35,8 +35,9 @@ def unpack_puppet(folder):
 
 
 def unpack_python_tools(folder):
-    run(sys.executable, "-m", "pip", "install", "--no-compile", "--target", folder, "salt==3007.16",
-        "pifpaf==3.4.0")
+    """The container has only the Python of this host's /usr."""
+    run(sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "install", "--no-compile", "--target",
+        folder, "salt==3008.7", "pifpaf==3.4.0")
 
 
 @one_at_a_time("tools")
@@ -61,7 +62,7 @@ def image(tmp_path_factory):
 
 @pytest.fixture
 def host(image, tmp_path):
-    mounts = [Mount(unpacked("python", unpack_python_tools), "/opt/python"),
+    mounts = [Mount(unpacked("salt-3008", unpack_python_tools), "/opt/python"),
               Mount(Path(__file__).with_name("managed"), "/srv/managed", True)]
     env = {"PYTHONPATH": "/opt/python", "WARREN_DEFAULTS_FILE": ""}
     files = {path: path for path in ("/etc/os-release", "/etc/debian_version")}

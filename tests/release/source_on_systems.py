@@ -48,6 +48,7 @@ def make_cluster_and_kill_a_node(system, box, env=None):
 @pytest.fixture(scope="module", params=["bookworm", "trixie"], ids=["debian_12", "debian_13"])
 def stable(request):
     with debian(request.param) as system:
+        system.install_python()
         system.check_out()
         yield system
 

@@ -3,6 +3,7 @@ import os
 import re
 import runpy
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -94,7 +95,7 @@ def test_a_skip_is_no_pass(tree, other, outcome):
                                          f"def test_b(): {other}\n")
     (tree / "../pytest.ini").touch()
     environment = f"env -i CI=$CI PYTHONPATH='{Path(__file__).parents[1] / 'lib'}' WARREN_BUILD={tree.parent}"
-    (tree / "../steps").write_text(f"only cd .. && {environment} /usr/bin/python3 -B -m pytest -p tally\n")
+    (tree / "../steps").write_text(f"only cd .. && {environment} '{sys.executable}' -B -m pytest -p tally\n")
     table = check(tree)[2]
     assert f"only | {outcome}" in table
     assert outcome != "failed" or "1 skipped" in table

@@ -16,7 +16,8 @@ def clone(tmp_path_factory):
     path = tmp_path_factory.mktemp("clone")
     subprocess.run(["git", "clone", "-q", "--shared", TOP, path], check=True)
     shutil.copy(TOP / "tests/tidy/lint", path / "tests/tidy/lint")
-    (path / "tests/node_modules").symlink_to(TOP / "tests/node_modules")
+    for installed in "tests/node_modules", "tests/.venv":
+        (path / installed).symlink_to(TOP / installed)
     return path
 
 

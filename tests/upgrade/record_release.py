@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Records the data directories and backups of a release, for test_old_data.py (recorded/README.md).
 
     tests/upgrade/record_release.py VERSION [VARIANT...]
