@@ -32,7 +32,7 @@ TEST_JOBS ?= $(shell echo $$(($$(nproc) + 3)))
 SUBMAKE = $(MAKE) --no-print-directory -s -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(OPT)"
 # All Python runs in the virtual environment that tests/install-deps creates.
 export PATH := $(CURDIR)/tests/.venv/bin:$(PATH)
-PYTEST = WARREN_BUILD=$(BUILD_PATH) python3 -m pytest -q --dist loadgroup $(PYTEST_FLAGS)
+PYTEST = WARREN_BUILD=$(BUILD_PATH) python3 -m pytest -q --dist loadgroup --no-loadscope-reorder $(PYTEST_FLAGS)
 .PHONY: check test-slow test-long asan-unit previous-release
 
 # If FILES names anything but sources, such as a folder, all programs are built, so that no stale one runs.

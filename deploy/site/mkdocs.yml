@@ -7,7 +7,7 @@ strict: true
 theme:
   name: material
   font: false  # The theme would fetch its fonts from the internet.
-  features: [navigation.tabs, navigation.sections, navigation.top]
+  features: [content.code.copy, navigation.tabs, navigation.sections, navigation.top]
   logo: assets/icon.svg  # build.py copies the console's.
   favicon: assets/icon.svg
   palette:  # site.css has the colours.

@@ -133,7 +133,7 @@ def test_the_copy_button_leaves_out_prompts_and_output(browser, site):
         block = f'(//pre[.//*[@class="gp"]])[{number}]'
         # The theme adds a button when its block comes into view.
         browser.driver.execute_script("arguments[0].scrollIntoView({block: 'center'})", browser.find(block))
-        browser.find(f"{block}/button").click()
+        browser.find(f"{block}//button").click()
     copied = browser.driver.execute_script("return window.copied")
     browser.driver.back()
     assert copied == commands
