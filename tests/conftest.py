@@ -7,6 +7,7 @@ import sys
 import pytest
 
 import lone_node
+import proton_binaries  # noqa: F401
 import sandbox
 from warren import Cluster
 

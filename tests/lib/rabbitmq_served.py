@@ -8,6 +8,7 @@ import shutil
 import time
 
 import amqp10
+import proton_binaries  # noqa: F401
 from conversion import describe_amqp09, describe_mqtt
 from http_api import Api
 from rabbitmq_work import (PASSWORD, PASSWORDS, REFERENCES, STREAMS, USER, USERS, Channel, amqp10_address,
