@@ -6,7 +6,7 @@ import time
 import uuid
 from typing import Any, Callable
 
-import pika  # type: ignore
+import pika
 
 QUEUE = "jobs"
 ARGUMENTS = {"x-queue-type": "quorum", "x-deduplication-window": 300_000}

@@ -125,7 +125,13 @@ def test_a_backup_keeps_the_setting_and_what_only_3_accepts(node, tmp_path):
     assert version_of(node, "saved") == 3 and len(channel.basic_get("old", auto_ack=True)[2]) == len(LARGE)
 
 
-def test_small_frames_and_old_arguments_need_no_setting(node):
+@pytest.fixture
+def small_frames(monkeypatch):
+    """pika has raised its own minimum to that of RabbitMQ 4.1."""
+    monkeypatch.setattr(pika.spec, "FRAME_MIN_SIZE", 4096)
+
+
+def test_small_frames_and_old_arguments_need_no_setting(node, small_frames):
     channel = open_channel(node, "/", frame_max=4096)
     old = {**CLASSIC, "x-queue-master-locator": "min-masters", "x-queue-version": 1}
     rewritten = {**CLASSIC, "x-queue-leader-locator": "min-masters"}
@@ -265,7 +271,7 @@ def test_the_manual_has_every_behaviour():
     assert names and [name for name in names if f"| `{name}`" not in page] == []
 
 
-def test_the_default_of_the_node_reaches_existing_queues_and_its_other_keys_win(node):
+def test_the_default_of_the_node_reaches_existing_queues_and_its_other_keys_win(node, small_frames):
     add_vhost(node, "follows", "default")
     add_vhost(node, "stays", "4")
     assert not ignores_priorities(open_channel(node, "follows"))

@@ -1,5 +1,6 @@
 """Keys and tokens for the OAuth 2 tests. They come from PyJWT and do not depend on Warren."""
 import functools
+import json
 import time
 
 import jwt
@@ -47,7 +48,10 @@ class Key:
         }
         headers = {"kid": self.kid, **(headers or {})}
         algorithm = algorithm or self.algorithm
-        return jwt.encode(without_none(claims), self.private, algorithm, without_none(headers))
+        payload = json.dumps(without_none(claims), separators=(",", ":")).encode()
+        # jwt.encode would refuse the malformed claims that some tests need.
+        return jwt.PyJWS().encode(payload, jwt.Key.load(self.private, algorithm), algorithm,
+                                  without_none(headers))
 
 
 def without_none(values):

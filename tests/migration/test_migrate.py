@@ -122,7 +122,8 @@ def test_a_message_keeps_its_route_properties_and_body(migration, kind):
     headers = {"text": "zoë", "number": 1 << 40, "flag": True, "x-own": "kept", "CC": ["other"]}
     if kind != "stream":
         headers |= {"list": [1, "a"], "table": {"k": None}, "bytes": b"\xff\x00",
-                    "decimal": decimal.Decimal("1.25"), "time": datetime.datetime(2020, 1, 2)}
+                    "decimal": decimal.Decimal("1.25"),
+                    "time": datetime.datetime(2020, 1, 2, tzinfo=datetime.UTC)}
     properties = pika.BasicProperties(
         content_type="a/b", content_encoding="c", headers=headers, delivery_mode=2, priority=4,
         correlation_id="d", reply_to="e", expiration="3600000", message_id="f", timestamp=1234567890,

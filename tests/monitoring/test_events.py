@@ -319,8 +319,9 @@ def test_definitions_at_boot_may_bind_to_the_exchange_and_amqp_1_0_gets_annotati
                    "the vhost")
 
 
-def test_a_field_that_would_nest_the_headers_too_deeply_is_void(box):
+def test_a_field_that_would_nest_the_headers_too_deeply_is_void(box, monkeypatch):
     """No client could publish such a message, so nothing that reads a queue expects one."""
+    monkeypatch.setattr(pika.data, "_MAX_FIELD_NESTING_DEPTH", 100)
     properties = {"a": 1}
     for _ in range(63):
         properties = {"a": properties}

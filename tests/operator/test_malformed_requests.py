@@ -65,7 +65,7 @@ def plausible(word):
     return known.get(word, word.split("|")[0] if "|" in word else "1")
 
 
-@pytest.mark.parametrize(("verb", "usage"), internal_verbs())
+@pytest.mark.parametrize(("verb", "usage"), list(internal_verbs()))
 def test_an_internal_verb_answers_any_arguments_and_fields(node, verb, usage):
     usual = [plausible(word) for word in re.sub(r"\[.*?\]|--\S+ \S+", "", usage).split()]
     for at, word in itertools.product(range(len(usual) + 1), WORDS):
