@@ -24,19 +24,20 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      # The profile-guided server needs GCC 16, which Debian 12 lacks (docs/reference/releases.md).
+      # The profile-guided server needs GCC 16, and the manual Python 3.15. Debian 12 lacks both (docs/reference/releases.md).
       - uses: mamba-org/setup-micromamba@v2
         id: gcc
         with:
           environment-name: gcc
-          create-args: gcc_impl_${{ matrix.platform }}=16
+          create-args: gcc_impl_${{ matrix.platform }}=16 python=3.15
           init-shell: none
-      - name: Choose the compiler
+      - name: Choose the compiler and Python
         env:
           GCC_FOLDER: ${{ steps.gcc.outputs.environment-path }}
         run: |
           flags="--sysroot=/ -specs=builtin.specs -Wl,-rpath-link=/usr/lib/$(uname -m)-linux-gnu"
           echo "CC=$GCC_FOLDER/bin/$(uname -m)-conda-linux-gnu-gcc $flags" >>"$GITHUB_ENV"
+          ln -s "$GCC_FOLDER/bin/python3.15" /usr/local/bin
       - name: Compare the tag with the version
         run: grep -F "WARREN_VERSION \"${GITHUB_REF_NAME#v}\"" node/base/version.h
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && make dist PGO=1
