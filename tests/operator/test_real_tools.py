@@ -37,7 +37,7 @@ def unpack_puppet(folder):
 def unpack_python_tools(folder):
     """The container has only the Python of this host's /usr."""
     run(sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "install", "--no-compile", "--target",
-        folder, "salt==3008.7", "pifpaf==3.4.0")
+        folder, "salt==3008.4", "pifpaf==3.4.0")
 
 
 @one_at_a_time("tools")
