@@ -38,7 +38,7 @@ def cluster(folder):
 def program(request, folder):
     """The guide's command. The tests have installed pika and amqplib already."""
     guide = (DOCS / "applications/complete-client.md").read_text()
-    row, = re.findall(rf"^\| \[{request.param}\].*", guide, re.M)
+    row, = re.findall(rf"^\| \[{request.param}\b.*", guide, re.M)
     install, *_, command = map(shlex.split, re.findall(r"`(.*?)`", row))
     if request.param == "Java":
         run(*install, cwd=folder, start_new_session=True)
