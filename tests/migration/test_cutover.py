@@ -360,7 +360,8 @@ def test_a_message_above_warrens_size_limit_arrives(other):
 
 
 @pytest.mark.long
-def test_the_largest_message_of_rabbitmq_3_arrives():
+def test_the_largest_message_of_rabbitmq_3_arrives(monkeypatch):
+    monkeypatch.setattr(pika.connection.Parameters, "DEFAULT_MAX_INBOUND_MESSAGE_BODY_SIZE", 128 << 20)
     conf, body = "max_message_size = 134217728\n", "7" * (128 << 20)
     with Cluster(1, conf=conf) as old, Cluster(1, conf=conf) as new, Switch(old, new) as s:
         s.fill(old, "q", "classic", [body])
