@@ -77,7 +77,7 @@ def test_the_first_example_of_a_reference_page_works(page, cluster, tmp_path):
 
 def test_every_reference_page_but_the_plain_lists_has_an_example():
     without = [page for page in REFERENCE if "```" not in (DOCS / page).read_text()]
-    assert without == ["reference/known-faults.md", "reference/releases.md"]
+    assert without == ["reference/known-faults.md"]
 
 
 def follow_with_other_sites(guide, cluster, directory):
