@@ -15,6 +15,12 @@
 #ifdef __SANITIZE_ADDRESS__
 #include <sanitizer/asan_interface.h>
 #include <sanitizer/lsan_interface.h>
+
+// That check moves variables to a stack of its own, which the first switch of threads would free.
+const char *__asan_default_options(void)
+{
+    return "detect_stack_use_after_return=0";
+}
 #endif
 #ifdef __SANITIZE_THREAD__
 #include <sanitizer/tsan_interface.h>
