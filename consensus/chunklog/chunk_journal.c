@@ -4,6 +4,9 @@
 //
 // Records overwrite zeros or older records, so that a sync carries no change of the file's size. The older
 // file is always cleared first, because the newer one may revoke some of its records.
+//
+// A start must notice lost records. So both files are durable before the marker that asks for them, and a
+// file's size is durable before its header states it.
 #include "consensus/chunklog/chunk_journal_parts.h"
 #include "node/base/crc32c.h"
 #include "node/base/mem.h"
@@ -86,9 +89,16 @@ enum rc journal_header_read(struct disk *disk, struct disk_file *f, struct journ
     return unless_damaged(rc);
 }
 
+static enum rc write_header(struct disk *disk, struct disk_file *f, struct journal_header_disk h)
+{
+    h.magic = JOURNAL_MAGIC;
+    h.version = JOURNAL_VERSION;
+    h.crc = journal_header_crc(&h);
+    return chunk_file_write(disk, f, 0, span_of(&h, sizeof(h)));
+}
+
 enum rc journal_clear(struct disk *disk, uint64_t sequence)
 {
-    static const struct journal_header_disk empty;
     struct disk_file *f;
     enum rc rc = disk->open(disk, journal_path(sequence), DISK_WRITE, &f);
     if (rc != RC_OK) {
@@ -96,34 +106,56 @@ enum rc journal_clear(struct disk *disk, uint64_t sequence)
     }
     struct journal_header_disk h;
     rc = journal_header_read(disk, f, &h);
-    if (rc == RC_OK && memcmp(&h, &empty, sizeof(h)) != 0) {
-        rc = chunk_file_write(disk, f, 0, span_of(&empty, sizeof(empty)));
+    if (rc == RC_OK && h.sequence != 0) {
+        rc = write_header(disk, f, (struct journal_header_disk){0});
     }
     rc = rc == RC_OK ? chunk_file_sync_open(disk, f) : rc;
     disk->close(f);
     return rc;
 }
 
-enum rc journal_remove(struct disk *disk, uint64_t older_sequence)
+static enum rc remove_file(struct disk *disk, const char *path)
 {
-    for (uint64_t sequence = older_sequence; sequence < older_sequence + JOURNAL_FILES; sequence++) {
-        TRY(journal_clear(disk, sequence));
-        const enum rc rc = disk->unlink(disk, journal_path(sequence));
-        TRY(rc == RC_NO_FILE ? RC_OK : rc);
-    }
-    return RC_OK;
+    const enum rc rc = disk->unlink(disk, path);
+    return rc == RC_NO_FILE ? RC_OK : rc;
 }
 
-static enum rc write_header(struct chunk_journal *j, struct disk_file *f, uint64_t salt, uint64_t *size_out)
+enum rc journal_remove(struct disk *disk, uint64_t older_sequence)
+{
+    TRY(journal_clear(disk, older_sequence));
+    TRY(journal_clear(disk, older_sequence + 1));
+    TRY(remove_file(disk, CHUNK_JOURNAL_MARKER));
+    TRY(disk->sync_dir(disk, "."));
+    TRY(remove_file(disk, journal_path(older_sequence)));
+    return remove_file(disk, journal_path(older_sequence + 1));
+}
+
+static enum rc create_files(struct disk *disk)
+{
+    struct disk_file *f;
+    for (uint64_t sequence = 1; sequence <= JOURNAL_FILES; sequence++) {
+        TRY(disk->open(disk, journal_path(sequence), DISK_WRITE | DISK_CREATE, &f));
+        enum rc rc = write_header(disk, f, (struct journal_header_disk){0});
+        rc = rc == RC_OK ? disk->sync(f) : rc;
+        disk->close(f);
+        TRY(rc);
+    }
+    TRY(disk->sync_dir(disk, CHUNK_ROOT));
+    TRY(disk->open(disk, CHUNK_JOURNAL_MARKER, DISK_WRITE | DISK_CREATE, &f));
+    disk->close(f);
+    return disk->sync_dir(disk, ".");
+}
+
+// A file that was used before has been synced since, when it was cleared. Any other has only its header, or
+// is made anew because somebody has deleted it.
+static enum rc take_file(struct chunk_journal *j, struct disk_file *f, uint64_t salt, uint64_t *size_out)
 {
     struct disk *disk = j->config.disk;
-    struct journal_header_disk h = {
-        .magic = JOURNAL_MAGIC, .version = JOURNAL_VERSION, .sequence = j->sequence + 1, .salt = salt};
-    h.crc = journal_header_crc(&h);
-    TRY(chunk_file_write(disk, f, 0, span_of(&h, sizeof(h))));
     TRY(disk->size(f, size_out));
-    const bool is_new = *size_out == sizeof(h);
-    return is_new ? disk->sync_dir(disk, CHUNK_ROOT) : RC_OK;
+    const struct journal_header_disk h = {
+        .sequence = j->sequence + 1, .salt = salt, .size = (uint32_t)*size_out};
+    TRY(write_header(disk, f, h));
+    return *size_out <= sizeof(h) ? disk->sync_dir(disk, CHUNK_ROOT) : RC_OK;
 }
 
 // The full file is synced here, so that a later sync of the next one covers all earlier marks.
@@ -133,8 +165,9 @@ static enum rc begin_file(struct chunk_journal *j)
     const uint64_t salt = hash_u64(j->config.rng_seed + j->sequence) | 1;
     uint64_t size;
     struct disk_file *next;
+    TRY(j->file == NULL ? create_files(disk) : RC_OK);
     TRY(disk->open(disk, journal_path(j->sequence + 1), DISK_WRITE | DISK_CREATE, &next));
-    enum rc rc = write_header(j, next, salt, &size);
+    enum rc rc = take_file(j, next, salt, &size);
     if (rc == RC_OK && j->file != NULL) {
         rc = chunk_file_sync_open(disk, j->file);
     }
@@ -191,11 +224,21 @@ static enum rc make_room(struct chunk_journal *j, uint32_t bytes)
         return RC_OK;
     }
     const uint32_t until = max_u32(needed, j->zeroed + j->config.file_bytes / ZEROS_AHEAD_PARTS);
-    for (j->zeroed = max_u32(j->zeroed, j->end); j->zeroed < until;) {
-        const uint32_t len = min_u32(ZEROS_BYTES - j->zeroed % ZEROS_BYTES, until - j->zeroed);
-        TRY(chunk_file_write(j->config.disk, j->file, j->zeroed, span_of(zeros, len)));
-        j->zeroed += len;
+    struct disk *disk = j->config.disk;
+    struct journal_header_disk h = {
+        .sequence = j->sequence, .salt = j->salt, .size = max_u32(j->zeroed, j->end)};
+    while (h.size < until) {
+        const uint32_t len = min_u32(ZEROS_BYTES - h.size % ZEROS_BYTES, until - h.size);
+        const enum rc rc = chunk_file_write(disk, j->file, h.size, span_of(zeros, len));
+        if (rc != RC_OK) {
+            TRY(h.size < needed ? rc : RC_OK);
+            break;
+        }
+        h.size += len;
     }
+    TRY(chunk_file_sync_open(disk, j->file));
+    TRY(write_header(disk, j->file, h));  // The sync of the next record covers it.
+    j->zeroed = h.size;
     return RC_OK;
 }
 

@@ -13,6 +13,8 @@
 enum { CHUNK_JOURNAL_WRITE_MAX = 32 << 10 };  // A larger write costs more to copy than to sync.
 #define CHUNK_JOURNAL_FIRST "journal-0"
 #define CHUNK_JOURNAL_SECOND "journal-1"
+// This empty file in the data directory says that both of them must be there.
+#define CHUNK_JOURNAL_MARKER "streams.unsynced"
 
 struct chunk_journal;
 
@@ -32,6 +34,7 @@ void chunk_journal_end_overlap(struct chunk_journal *j);
 
 // On the write executor, before each recovery of a log. The first call that succeeds makes what the last run
 // has left in the journal durable in the segments. RC_UNSUPPORTED: a later version wrote the journal.
+// If the journal is missing or damaged, it records in their state files that the logs are incomplete.
 MUST_USE enum rc chunk_journal_recover(struct chunk_journal *j);
 
 // A write to the segment that begins with chunk `first_index`.

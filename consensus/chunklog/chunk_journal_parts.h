@@ -6,13 +6,13 @@
 
 enum { JOURNAL_FILES = 2, JOURNAL_VERSION = 1, JOURNAL_MAGIC = 0x4c4e4a57 };  // "WJNL"
 
-// It is all zeros in a file that holds nothing.
+// Its sequence, salt and size are 0 in a file that holds nothing.
 struct journal_header_disk {
     uint32_t magic, version;
     uint64_t sequence;  // Counts the files that this run has begun. It is odd for the second name.
     uint64_t salt;      // Random. It tells the records from what an earlier use of the file has left.
-    uint32_t unused;
-    uint32_t crc;  // Of the fields before it.
+    uint32_t size;      // The file is durably this long, and its records end before that.
+    uint32_t crc;       // Of the fields before it.
 };
 
 struct journal_segment {
@@ -75,5 +75,5 @@ MUST_USE enum rc journal_segments_sync(struct disk *disk, struct map *segments, 
 MUST_USE enum rc journal_header_read(struct disk *disk, struct disk_file *f, struct journal_header_disk *out);
 // Makes a file hold nothing, durably, and takes no space for that. An absent file is no error.
 MUST_USE enum rc journal_clear(struct disk *disk, uint64_t sequence);
-// Clears both files, the older one first, and gives their space back.
+// Clears both files, the older one first, and removes them and the marker.
 MUST_USE enum rc journal_remove(struct disk *disk, uint64_t older_sequence);

@@ -6,8 +6,9 @@
 // No file is created, so a segment that retention or a deletion has removed stays away. An attempt that fails
 // or is interrupted can be repeated.
 //
-// Records that do not verify are a torn end, unless a later one says that they had been synced. Then nobody
-// knows whose they were, so every log counts as incomplete until it has caught up with a leader.
+// Records that do not verify are a torn end, unless a later one says that they had been synced. Then, and if
+// a file is missing or cut short, nobody knows whose records are gone. So every log counts as incomplete
+// until it has caught up with a leader.
 #include "consensus/chunklog/chunk_journal_parts.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
@@ -18,33 +19,51 @@ struct replay {
     struct disk *disk;
     struct journal_header_disk headers[JOURNAL_FILES];  // The older file's first. Zeros if it has nothing.
     uint64_t records;                                   // Counts those of this pass.
-    struct map revoked;   // By replica id: the count of records at its last revocation.
-    struct map segments;  // The set of those that must be synced.
-    bool is_damaged;
+    struct map revoked;                // By replica id: the count of records at its last revocation.
+    struct map segments;               // The set of those that must be synced.
+    bool is_expected;                  // The marker exists.
+    const char *lost_path, *how_lost;  // A file that may have lost records, or NULL.
 };
 
+// `bytes` is NULL for a torn record, whose fields may be wrong too.
 typedef enum rc record_fn(struct replay *p, const struct journal_record_disk *r, const uint8_t *bytes);
 
 // ---- reading ----
+
+static void note_loss(struct replay *p, uint64_t name, const char *how)
+{
+    p->lost_path = journal_path(name);
+    p->how_lost = how;
+}
 
 static enum rc read_header(struct replay *p, uint64_t name, struct journal_header_disk *out, bool *exists)
 {
     static const struct journal_header_disk empty;
     struct disk_file *f;
     enum rc rc = p->disk->open(p->disk, journal_path(name), DISK_READ, &f);
+    if (rc == RC_NO_FILE && p->is_expected) {
+        note_loss(p, name, "missing");
+    }
     if (rc != RC_OK) {
         return rc == RC_NO_FILE ? RC_OK : rc;
     }
     *exists = true;
-    rc = journal_header_read(p->disk, f, out);
+    uint64_t size;
+    rc = p->disk->size(f, &size);
+    rc = rc == RC_OK ? journal_header_read(p->disk, f, out) : rc;
     p->disk->close(f);
     TRY(rc);
-    if (out->magic == JOURNAL_MAGIC && out->crc == journal_header_crc(out)) {
-        return out->version == JOURNAL_VERSION ? RC_OK : RC_UNSUPPORTED;
+    if (out->magic != JOURNAL_MAGIC || out->crc != journal_header_crc(out)) {
+        if (p->is_expected || memcmp(out, &empty, sizeof(empty)) != 0) {
+            note_loss(p, name, "damaged");
+        }
+        *out = empty;
+        return RC_OK;
     }
-    p->is_damaged |= memcmp(out, &empty, sizeof(empty)) != 0;
-    *out = empty;
-    return RC_OK;
+    if (size < out->size) {
+        note_loss(p, name, "cut short");
+    }
+    return out->version == JOURNAL_VERSION ? RC_OK : RC_UNSUPPORTED;
 }
 
 static bool decode_record(struct span bytes, uint64_t salt, struct journal_record_disk *out)
@@ -57,7 +76,7 @@ static bool decode_record(struct span bytes, uint64_t salt, struct journal_recor
            out->crc == journal_record_crc(out, bytes.ptr + sizeof(*out));
 }
 
-// Visits every record that verifies, also behind one that does not.
+// Visits every record that begins with the salt, also behind a gap.
 static enum rc scan(struct replay *p, const struct journal_header_disk *h, struct disk_file *f,
                     uint8_t *window, record_fn *visit)
 {
@@ -66,14 +85,17 @@ static enum rc scan(struct replay *p, const struct journal_header_disk *h, struc
         TRY(p->disk->read(f, position, window, WINDOW_BYTES, &len));
         const size_t end = len == WINDOW_BYTES ? len - JOURNAL_RECORD_MAX : len;
         for (at = 0; at < end;) {
-            struct journal_record_disk r;
+            struct journal_record_disk r = {0};
             if (!decode_record(span_of(window + at, len - at), h->salt, &r)) {
+                TRY(r.salt == h->salt ? visit(p, &r, NULL) : RC_OK);
                 first_gap = min_u64(first_gap, position + at);
                 const uint8_t *next = memmem(window + at + 1, len - at - 1, &h->salt, sizeof(h->salt));
                 at = next != NULL ? min_size((size_t)(next - window), end) : end;
                 continue;
             }
-            p->is_damaged |= r.synced > first_gap;
+            if (r.synced > first_gap) {
+                note_loss(p, h->sequence, "damaged");
+            }
             p->records++;
             TRY(visit(p, &r, window + at + sizeof(r)));
             at += sizeof(r) + r.len;
@@ -98,44 +120,6 @@ static enum rc each_record(struct replay *p, record_fn *visit)
         TRY(rc);
     }
     return RC_OK;
-}
-
-// ---- the two passes ----
-
-static enum rc note_revocation(struct replay *p, const struct journal_record_disk *r, const uint8_t *bytes)
-{
-    (void)bytes;
-    if (r->segment.first_index == 0) {
-        map_put(&p->revoked, r->segment.id.replica, (void *)(uintptr_t)p->records);
-    }
-    return RC_OK;
-}
-
-// A write behind the end of its segment had not been acknowledged, because the bytes before it were not.
-static enum rc write_again(struct disk *disk, const struct journal_record_disk *r, const uint8_t *bytes)
-{
-    const struct chunk_path path = chunk_file_path(r->segment.id, r->segment.first_index, CHUNK_FILE_SEGMENT);
-    struct disk_file *f;
-    enum rc rc = disk->open(disk, path.text, DISK_WRITE, &f);
-    if (rc != RC_OK) {
-        return rc == RC_NO_FILE ? RC_OK : rc;
-    }
-    uint64_t size;
-    rc = disk->size(f, &size);
-    if (rc == RC_OK && r->position <= size) {
-        rc = chunk_file_write(disk, f, r->position, span_of(bytes, r->len));
-    }
-    disk->close(f);
-    return rc;
-}
-
-static enum rc apply(struct replay *p, const struct journal_record_disk *r, const uint8_t *bytes)
-{
-    if (p->records <= (uintptr_t)map_get(&p->revoked, r->segment.id.replica)) {
-        return RC_OK;
-    }
-    journal_segments_add(&p->segments, &r->segment);
-    return write_again(p->disk, r, bytes);
 }
 
 // ---- damage ----
@@ -163,9 +147,6 @@ static enum rc mark_incomplete(struct disk *disk, struct chunklog_id id)
 
 static enum rc mark_all_incomplete(struct disk *disk)
 {
-    log_error("the journal in " CHUNK_ROOT
-              "/ is damaged, so any stream may lack its last messages here until "
-              "it has caught up with another replica");
     struct buf ids = {0};
     enum rc rc = RC_OK;
     for (uint32_t bucket = 0; rc == RC_OK && bucket < CHUNK_BUCKETS; bucket++) {
@@ -179,12 +160,77 @@ static enum rc mark_all_incomplete(struct disk *disk)
     return rc;
 }
 
+// ---- the two passes ----
+
+static enum rc note_revocation(struct replay *p, const struct journal_record_disk *r, const uint8_t *bytes)
+{
+    if (bytes != NULL && r->segment.first_index == 0) {
+        map_put(&p->revoked, r->segment.id.replica, (void *)(uintptr_t)p->records);
+    }
+    return RC_OK;
+}
+
+// A revocation may be among the lost records. Other bytes in a record's place show that its log was cut.
+static enum rc check_place(struct disk *disk, struct disk_file *f, uint64_t position, struct span bytes)
+{
+    struct buf found = {0};
+    size_t len;
+    enum rc rc = disk->read(f, position, buf_extend(&found, bytes.len), bytes.len, &len);
+    for (size_t i = 0; rc == RC_OK && i < len; i++) {
+        rc = found.ptr[i] == 0 || found.ptr[i] == bytes.ptr[i] ? RC_OK : RC_CONFLICT;
+    }
+    buf_deinit(&found);
+    return rc;
+}
+
+static enum rc write_again(struct replay *p, struct disk_file *f, const struct journal_record_disk *r,
+                           const uint8_t *bytes)
+{
+    uint64_t size;
+    TRY(p->disk->size(f, &size));
+    if (bytes == NULL) {
+        // It may have been acknowledged and damaged later. If the segment reaches that far, the log's own
+        // recovery judges the chunks.
+        return size < r->position + r->len ? mark_incomplete(p->disk, r->segment.id) : RC_OK;
+    }
+    if (r->position > size) {
+        return RC_OK;  // It had not been acknowledged, because the bytes before it were not.
+    }
+    const struct span data = span_of(bytes, r->len);
+    const enum rc rc = p->lost_path != NULL ? check_place(p->disk, f, r->position, data) : RC_OK;
+    if (rc == RC_CONFLICT) {
+        map_put(&p->revoked, r->segment.id.replica, (void *)UINTPTR_MAX);
+        return RC_OK;
+    }
+    TRY(rc);
+    journal_segments_add(&p->segments, &r->segment);
+    return chunk_file_write(p->disk, f, r->position, data);
+}
+
+static enum rc apply(struct replay *p, const struct journal_record_disk *r, const uint8_t *bytes)
+{
+    const uint64_t number = p->records + (bytes == NULL);  // Torn records are not counted.
+    if (number <= (uintptr_t)map_get(&p->revoked, r->segment.id.replica)) {
+        return RC_OK;
+    }
+    const struct chunk_path path = chunk_file_path(r->segment.id, r->segment.first_index, CHUNK_FILE_SEGMENT);
+    struct disk_file *f;
+    enum rc rc = p->disk->open(p->disk, path.text, DISK_WRITE, &f);
+    if (rc != RC_OK) {
+        return rc == RC_NO_FILE ? RC_OK : rc;
+    }
+    rc = write_again(p, f, r, bytes);
+    p->disk->close(f);
+    return rc;
+}
+
 // ---- all of it ----
 
 static enum rc replay(struct replay *p)
 {
     struct journal_header_disk by_name[JOURNAL_FILES] = {0};
-    bool exists = false;
+    TRY(disk_has_file(p->disk, CHUNK_JOURNAL_MARKER, &p->is_expected));
+    bool exists = p->is_expected;
     for (uint64_t name = 0; name < JOURNAL_FILES; name++) {
         TRY(read_header(p, name, &by_name[name], &exists));
     }
@@ -194,8 +240,12 @@ static enum rc replay(struct replay *p)
     TRY(each_record(p, note_revocation));
     TRY(each_record(p, apply));
     TRY(journal_segments_sync(p->disk, &p->segments, &(uint32_t){0}, UINT32_MAX));
-    if (p->is_damaged) {
+    if (p->lost_path != NULL) {
         TRY(mark_all_incomplete(p->disk));
+        log_error(
+            "the journal %s is %s, so any stream may lack its last confirmed messages here until it has "
+            "caught up with another replica",
+            p->lost_path, p->how_lost);
     }
     return exists ? journal_remove(p->disk, older) : RC_OK;
 }

@@ -21,7 +21,8 @@ struct recover_job {
     uint64_t generation;
     bool was_complete;  // The log is open already and knows more than its state file.
     bool is_first_open;
-    bool is_journaled;  // The journal may have copies of its chunks.
+    bool is_journaled;    // The journal may have copies of its chunks.
+    bool awaits_journal;  // The attempt has failed before it came to this log's files.
     bool records_loss;
     bool is_unused;  // No earlier run of the node has written a chunk for this replica.
     struct known_segments known;
@@ -364,7 +365,9 @@ static enum rc recover(struct chunk_job *job)
 {
     struct recover_job *j = (struct recover_job *)job;
     if (job->store->config.journal != NULL) {
-        TRY(chunk_journal_recover(job->store->config.journal));
+        const enum rc rc = chunk_journal_recover(job->store->config.journal);
+        j->awaits_journal = rc != RC_OK;
+        TRY(rc);
     }
     chunk_writer_forget(&job->store->writer, job->id);
     TRY(chunk_writer_make_bucket(&job->store->writer, job->disk, job->id.stream));
@@ -446,7 +449,8 @@ static void recover_finish(struct chunk_job *job)
         log->phase = CHUNKLOG_TO_OPEN;
         log->reopen.is_suspect |= j->has_lost_chunks;  // The attempt may have removed the evidence.
         log->reopen.is_retry = true;
-        chunklog_retry_later(log, "open", job->rc);
+        const char *verb = j->awaits_journal ? "replay the node's journal, which must come before" : "open";
+        chunklog_retry_later(log, verb, job->rc);
         return;
     }
     log->callbacks->opened(log->ctx, job->rc, (const struct term_run *)j->runs.ptr,

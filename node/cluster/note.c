@@ -177,7 +177,8 @@ static enum rc wipe_all(struct wipe *w)
     TRY(wipe_if_there(w, CHUNK_ROOT "/" CHUNK_JOURNAL_SECOND, CHUNK_JOURNAL_SECOND));
     TRY(wipe_if_there(w, CHUNK_ROOT "/" DISK_FOLDER_MARK, DISK_FOLDER_MARK));
     // The identity last: without it what lies beside it counts as damage.
-    static const char *const files[] = {"store.failed", STALE_FILE, PROGRESS_FILE, "metadata-members", "identity"};
+    static const char *const files[] = {CHUNK_JOURNAL_MARKER, "store.failed", STALE_FILE, PROGRESS_FILE,
+                                        "metadata-members", "identity"};
     w->dir = ".";
     w->to[0] = '\0';
     for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++) {

@@ -1,5 +1,6 @@
 """Streams whose files cannot be created or read for a while. The other queue types go on beside them."""
 import errno
+import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -8,8 +9,8 @@ import pytest
 
 from doctor import await_finding, await_no_problems, findings
 from every_type import Queues, start
-from file_errors import CREATE, READ, FileErrors
-from stream_files import open_stream_files
+from file_errors import CREATE, OPEN, READ, FileErrors
+from stream_files import file_with, open_stream_files
 from stream_testing import amqp_read, amqp_write
 from waiting import wait_until
 from warren import Cluster, compile_injector
@@ -99,6 +100,32 @@ def test_a_start_during_read_errors_drops_nothing(nodes, errors):
         assert {path: path.read_bytes() for path in bucket.iterdir()} == before
     queues.publish("n1")
     queues.await_replicas("n1")
+    queues.check("n1")
+
+
+@pytest.mark.long
+def test_a_segment_that_holds_up_the_journal_is_named_and_costs_no_message(nodes, errors):
+    queues = idle_queues(nodes)
+    nodes.declare("n1", "hit", {"x-queue-type": "stream"})
+    bodies = [b"the first one", b"only in the journal"]
+    amqp_write(nodes, "n1", "hit", bodies[:1])
+    assert len(amqp_read(nodes, "n1", "hit", 1)) == 1
+    segment = file_with(nodes, "n1", bodies[0])
+    synced = segment.stat().st_size
+    amqp_write(nodes, "n1", "hit", bodies[1:])
+    wait_until(lambda: any(bodies[1] in path.read_bytes() for path in folder(nodes).glob("journal-*")))
+    nodes.do("kill", "n1")
+    os.truncate(segment, synced)
+    with errors.failing(segment, OPEN, errno.EACCES):
+        start(nodes, "n1")
+        cause = f"{segment.relative_to(folder(nodes).parent)}: Permission denied"
+        assert_named_without_blame(nodes, cause)
+        log = nodes.do("logs", "n1").stdout
+        assert cause in log and "cannot replay the node's journal" in log
+        assert "cannot open its files" not in log
+        queues.check("n1", OTHERS if nodes.nodes == 1 else [*OTHERS, "stream"])
+    assert [body for _, body in amqp_read(nodes, "n1", "hit", 2)] == bodies
+    await_no_problems(nodes)
     queues.check("n1")
 
 

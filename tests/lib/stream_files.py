@@ -57,7 +57,10 @@ def reboot(cluster, node):
 
 
 def lose_journal(cluster, node):
-    """The journal of a killed node would undo what a test has done to the end of a segment."""
+    """The journal of a killed node would undo what a test has done to the end of a segment.
+
+    The node does not notice this loss, so its replicas stay complete."""
+    Path(cluster.root, node, "streams.unsynced").unlink(missing_ok=True)
     for path in Path(cluster.root, node, "streams").glob("journal-*"):
         path.unlink()
 

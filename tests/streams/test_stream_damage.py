@@ -4,14 +4,16 @@ import re
 import signal
 import time
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
+from doctor import await_finding
 from metrics import Scrape
 from probe import CONFIRMED, publish_to_each
 from stream_client import Code
 from stream_files import (content_of, damage, file_with, files, lose_journal, open_stream_files, read_from,
-                          start)
+                          reboot, start)
 from stream_testing import NODES, connect, new_stream
 from waiting import wait_until
 from warren import Cluster
@@ -149,6 +151,35 @@ def test_a_replica_that_drops_chunks_while_it_rebuilds_an_index_does_not_outvote
                 client.write(0, 0, [b"after"])
             assert read_from(cluster, "n1", stream, 1, 12) == [(12, b"after")]
             assert read_from(cluster, "n1", stream, 12)[:12] == [(n, body(stream, n)) for n in range(12)]
+
+
+@pytest.mark.parametrize("harm", ["missing", "cut short"])
+def test_a_replica_that_has_lost_its_journal_does_not_outvote_an_intact_one(harm):
+    with Cluster(3) as cluster:
+        with connect(cluster) as client:
+            stream = new_stream(client, {"queue-leader-locator": "client-local"})
+            client.write(0, 0, [body(stream, 0)])
+            read_from(cluster, "n2", stream, 1)
+            cluster.do("stop", "n2")
+            synced = {path: path.stat().st_size for kind in ("segment", "index")
+                      for path in files(cluster, "n3", kind)}
+            for number in range(1, 5):
+                client.write(0, number, [body(stream, number)])
+        for node in ("n3", "n1"):
+            cluster.do("kill", node)
+        for path, size in synced.items():  # As a power cut may leave them.
+            os.truncate(path, size)
+        reboot(cluster, "n3")
+        journal = Path(cluster.root, "n3", "streams", "journal-1")
+        if harm == "missing":
+            journal.unlink()
+        else:
+            os.truncate(journal, 32)
+        start(cluster, "n2", "n3")
+        assert await_finding(cluster, "stream_waits", "n2", limit_s=30)["queue"] == stream
+        assert f"streams/journal-1 is {harm}" in logs(cluster, "n3")
+        start(cluster, "n1")
+        assert read_from(cluster, "n3", stream, 5) == [(n, body(stream, n)) for n in range(5)]
 
 
 def hide_the_only_good_copy(cluster, number):

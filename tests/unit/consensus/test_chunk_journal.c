@@ -5,6 +5,7 @@
 #include "tests/unit/consensus/failing_disk.h"
 
 #define FIRST_FILE CHUNK_ROOT "/" CHUNK_JOURNAL_SECOND
+#define SECOND_FILE CHUNK_ROOT "/" CHUNK_JOURNAL_FIRST
 enum { LARGE_FILES = 1 << 20, SMALL_FILES = 1500, HEADER_BYTES = 32, RECORD_BYTES = 56 + CHUNK_BYTES };
 
 static void share(uint32_t journal_bytes, uint64_t seed)
@@ -60,12 +61,13 @@ START_TEST(the_small_writes_of_many_logs_take_one_sync)
     }
     settle();
     append_to_each(logs, LOGS, 1);
+    append_to_each(logs, LOGS, 2);  // This creates the journal.
     const uint64_t before = syncs();
-    append_to_each(logs, LOGS, 2);
+    append_to_each(logs, LOGS, 3);
     ck_assert_uint_eq(syncs() - before, is_shared ? 1 : LOGS);
     ck_assert(sim_disk_exists(fx.disk, FIRST_FILE) == is_shared);
     for (size_t i = 0; i < LOGS; i++) {
-        ck_assert_uint_eq(chunklog_status(logs[i])->stored, 2);
+        ck_assert_uint_eq(chunklog_status(logs[i])->stored, 3);
     }
     tear_down();
 }
@@ -290,19 +292,142 @@ START_TEST(a_log_is_cut_on_a_full_disk)
 }
 END_TEST
 
-// Damage in the last record cannot be told from a torn write.
 START_TEST(damage_to_what_was_synced_makes_the_log_incomplete)
 {
-    static const uint64_t places[] = {8, HEADER_BYTES, HEADER_BYTES + 44, HEADER_BYTES + RECORD_BYTES + 300};
+    static const uint64_t places[] = {8, HEADER_BYTES, HEADER_BYTES + 44, HEADER_BYTES + RECORD_BYTES + 300,
+                                      HEADER_BYTES + 2 * RECORD_BYTES + 300};
     share(LARGE_FILES, 1);
     commit_singly(4, 1);
     lose_power_and_all_but(1);
     sim_disk_flip_bit(fx.disk, FIRST_FILE, places[_i], 0);
     start(false);
-    ck_assert_uint_eq(fx.status->last.index, _i == 3 ? 2 : 1);
+    ck_assert_uint_eq(fx.status->last.index, _i < 3 ? 1 : _i - 1);
     ck_assert(!fx.status->is_complete);
     restart(true);
     ck_assert(!fx.status->is_complete);
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_record_that_a_killed_process_has_left_unfinished_is_no_loss)
+{
+    share(LARGE_FILES, 1);
+    commit_singly(4, 1);
+    sim_disk_cut(fx.disk, FIRST_FILE, HEADER_BYTES + 2 * RECORD_BYTES + 300, true);
+    restart(false);
+    ck_assert_uint_eq(fx.status->last.index, 4);
+    ck_assert(fx.status->is_complete);
+    tear_down();
+}
+END_TEST
+
+static void delete_file(const char *path)
+{
+    struct disk *disk = sim_disk_base(fx.disk);
+    const enum rc rc = disk->unlink(disk, path);
+    ck_assert(rc == RC_OK || rc == RC_NO_FILE);
+    ck_assert_int_eq(disk->sync_dir(disk, CHUNK_ROOT), RC_OK);
+}
+
+START_TEST(a_missing_journal_makes_the_log_incomplete)
+{
+    static const char *const paths[] = {FIRST_FILE, SECOND_FILE, CHUNK_ROOT "/boot", CHUNK_ROOT "/used"};
+    share(LARGE_FILES, 1);
+    commit_singly(4, 1);
+    lose_power_and_all_but(1);
+    for (int i = 0; i <= _i; i++) {
+        delete_file(paths[i]);
+    }
+    start(false);
+    ck_assert_uint_eq(fx.status->last.index, 1);
+    ck_assert(!fx.status->is_complete);
+    restart(true);
+    ck_assert(!fx.status->is_complete);
+    chunklog_set_complete(fx.log);
+    settle();
+    restart(true);
+    ck_assert(fx.status->is_complete);
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_file_that_is_cut_short_or_zeroed_makes_the_log_incomplete)
+{
+    static const uint64_t sizes[] = {0, 0, 10, HEADER_BYTES, HEADER_BYTES + 20, HEADER_BYTES + RECORD_BYTES};
+    share(LARGE_FILES, 1);
+    commit_singly(4, 1);
+    lose_power_and_all_but(1);
+    sim_disk_cut(fx.disk, FIRST_FILE, sizes[_i], _i == 0);
+    start(false);
+    ck_assert_uint_eq(fx.status->last.index, _i == 5 ? 2 : 1);
+    ck_assert(!fx.status->is_complete);
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_missing_journal_is_not_forgotten_by_a_start_that_is_interrupted)
+{
+    share(LARGE_FILES, (uint64_t)_i);
+    commit_singly(4, 1);
+    lose_power_and_all_but(1);
+    delete_file(FIRST_FILE);
+    sim_disk_crash_after(fx.disk, (uint64_t)_i);
+    start(false);
+    restart(true);
+    ck_assert(!fx.status->is_complete);
+    tear_down();
+}
+END_TEST
+
+// Another log makes the journal, and an orderly stop or the next start removes it. The power fails at each
+// step of that, in half of the runs after the process has been killed there and started again.
+START_TEST(a_journal_that_nobody_has_touched_never_counts_as_missing)
+{
+    static const struct chunklog_callbacks callbacks = {fx_opened, fx_advanced, fx_repaired};
+    const struct chunklog_options options = {{2000, 3000}, CHUNKLOG_SYNC_COMMIT, .is_new = true};
+    for (uint64_t steps = 0, was_interrupted = true; was_interrupted; steps++) {
+        share(LARGE_FILES, (uint64_t)_i);
+        commit_through(1, 1);
+        struct chunklog *other = chunklog_open(fx.store, &options, &callbacks, NULL);
+        settle();
+        append_to_each(&other, 1, 1);
+        pass_seconds(31);
+        sim_disk_crash_after(fx.disk, steps);
+        append_to_each(&other, 1, 2);
+        if (_i % 2 == 0 && chunk_store_sync_all(fx.store, UINT64_MAX)) {
+            chunk_journal_end(fx.journal);
+        } else if (!sim_disk_is_dead(fx.disk)) {
+            stop();
+            start(false);
+        }
+        was_interrupted = sim_disk_is_dead(fx.disk);
+        if (_i % 4 < 2) {
+            restart(false);
+        }
+        restart(true);
+        ck_assert(fx.status->is_complete);
+        tear_down();
+    }
+}
+END_TEST
+
+START_TEST(chunks_that_were_cut_do_not_come_back_when_their_revocation_is_lost)
+{
+    share(LARGE_FILES, 1);
+    commit_through(1, 1);
+    for (uint64_t index = 2; index <= 4; index++) {
+        append_through(index, 1);
+        settle();
+    }
+    chunklog_cut(fx.log, 3);
+    settle();
+    commit_through(3, 2);
+    pass_seconds(31);
+    sim_disk_cut(fx.disk, FIRST_FILE, HEADER_BYTES + 3 * RECORD_BYTES, false);
+    restart(true);
+    ck_assert_uint_eq(fx.status->last.index, 3);
+    ck_assert_int_eq(read_files(CHUNKLOG_READ_INDEX, 3), RC_OK);
+    ck_assert_uint_eq(fx.first_read.epoch, 2);
     tear_down();
 }
 END_TEST
@@ -336,7 +461,13 @@ int main(void)
     tcase_add_loop_test(tc, a_write_for_which_the_journal_has_no_room_is_synced_by_itself, 0, 4);
     tcase_add_test(tc, a_log_opens_on_a_full_disk_that_has_left_a_file_without_a_header);
     tcase_add_test(tc, a_log_is_cut_on_a_full_disk);
-    tcase_add_loop_test(tc, damage_to_what_was_synced_makes_the_log_incomplete, 0, 4);
+    tcase_add_loop_test(tc, damage_to_what_was_synced_makes_the_log_incomplete, 0, 5);
+    tcase_add_test(tc, a_record_that_a_killed_process_has_left_unfinished_is_no_loss);
+    tcase_add_loop_test(tc, a_missing_journal_makes_the_log_incomplete, 0, 4);
+    tcase_add_loop_test(tc, a_file_that_is_cut_short_or_zeroed_makes_the_log_incomplete, 0, 6);
+    tcase_add_loop_test(tc, a_missing_journal_is_not_forgotten_by_a_start_that_is_interrupted, 0, 30);
+    tcase_add_loop_test(tc, a_journal_that_nobody_has_touched_never_counts_as_missing, 0, 16);
+    tcase_add_test(tc, chunks_that_were_cut_do_not_come_back_when_their_revocation_is_lost);
     tcase_add_test(tc, records_are_found_throughout_a_large_file);
     return suite_run("journal", tc);
 }

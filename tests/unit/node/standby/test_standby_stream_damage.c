@@ -90,6 +90,8 @@ static void harm_copy(enum harm harm)
     struct disk *disk = sim_disk_base(s.disk);
     ck_assert(disk->unlink(disk, CHUNK_ROOT "/" CHUNK_JOURNAL_SECOND) == RC_OK);  // It would undo the harm.
     ck_assert(disk->sync_dir(disk, CHUNK_ROOT) == RC_OK);
+    ck_assert(disk->unlink(disk, CHUNK_JOURNAL_MARKER) == RC_OK);  // Only the harm may show the loss.
+    ck_assert(disk->sync_dir(disk, ".") == RC_OK);
     world_replace_disk(fixture.world, HOLDER, s.disk);
 }
 
