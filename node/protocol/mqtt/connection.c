@@ -78,12 +78,12 @@ void mqtt_request_free(struct mqtt_client *c)
     if (r) {
         assert(!topology_is_waiting(&r->call) && !mqtt_round_is_running(&r->round));
         connection_keep_input(&c->conn, 0);
+        mqtt_joins_deinit(&r->joins);                // Their filters lie in the bytes.
         explicit_bzero(r->bytes.ptr, r->bytes.len);  // It may hold a password.
         buf_deinit(&r->bytes);
         buf_deinit(&r->vhost);
         buf_deinit(&r->reasons);
         mqtt_batch_deinit(&r->batch);
-        mqtt_joins_deinit(&r->joins);
         free(r);
         c->request = NULL;
     }

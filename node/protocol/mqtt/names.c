@@ -60,6 +60,16 @@ struct mqtt_name mqtt_shared_queue_name(struct span shared_filter)
     return name_of("mqtt-shared-", span_of(shared_filter.ptr + skipped, shared_filter.len - skipped), "");
 }
 
+bool mqtt_filter_of_shared_queue(struct span queue, struct mqtt_name *out)
+{
+    const size_t skipped = strlen("mqtt-shared-");
+    if (!span_starts_with(queue, "mqtt-shared-")) {
+        return false;
+    }
+    snprintf(out->text, sizeof(out->text), "$share/%.*s", (int)(queue.len - skipped), queue.ptr + skipped);
+    return true;
+}
+
 struct mqtt_name mqtt_queue_name_of(struct span client_id, const struct mqtt_terms *t)
 {
     return mqtt_filter_is_shared(t->filter) ? mqtt_shared_queue_name(t->filter)

@@ -11,6 +11,7 @@
 #include "node/protocol/mqtt/retained/retained.h"
 #include "node/protocol/mqtt/sessions/directory.h"
 #include "node/protocol/mqtt/sessions/expiry.h"
+#include "node/protocol/mqtt/shared/sweep.h"
 #include "node/session/publisher.h"
 #include "proto/mqtt/packet.h"
 #include "proto/mqtt/topic.h"
@@ -110,6 +111,7 @@ struct mqtt_service {
     struct mqtt_store store;
     struct mqtt_retained retained;
     struct mqtt_expiry expiry;
+    struct mqtt_sweep sweep;
     struct mqtt_peers peers;
     struct mqtt_direct direct;
     struct mqtt_paced paced[MQTT_PACED_SLOTS];
@@ -158,6 +160,9 @@ struct mqtt_key mqtt_key_for(struct span vhost, struct span name);
 uint64_t mqtt_key_number(const struct mqtt_key *key);  // Never 0.
 struct mqtt_name mqtt_session_queue_name(struct span client_id, uint8_t qos);
 struct mqtt_name mqtt_shared_queue_name(struct span shared_filter);
+// Gives a filter that has this queue. It differs from that of the members if theirs does not fit into a name.
+// Returns false for any other kind of queue.
+bool mqtt_filter_of_shared_queue(struct span queue, struct mqtt_name *out);
 struct mqtt_name mqtt_queue_name_of(struct span client_id, const struct mqtt_terms *t);
 
 static inline bool mqtt_filter_is_shared(struct span filter)

@@ -186,6 +186,7 @@ static void turn_begin(void *service)
     mqtt_session_limits_turn(service);
     mqtt_timers_turn(service);
     mqtt_expiry_turn(service);
+    mqtt_sweep_turn(service);
     mqtt_retained_turn(service);
     mqtt_retained_scans_turn(service);
     mqtt_wills_turn(service);
@@ -210,7 +211,7 @@ static uint64_t next(const void *service)
     }
     const uint64_t clients_ns = timer_heap_next(&s->timers);
     const uint64_t records_ns = min_u64(min_u64(mqtt_expiry_next(s), s->retained.due_ns), mqtt_wills_next(s));
-    return min_u64(min_u64(clients_ns, records_ns), mqtt_peers_next(s));
+    return min_u64(min_u64(clients_ns, records_ns), min_u64(mqtt_peers_next(s), mqtt_sweep_next(s)));
 }
 
 static void leave(void *service, bool is_stop)

@@ -24,7 +24,36 @@ static void usage_add(struct mqtt_usage *usage, const struct mqtt_record *record
     usage->memory += (uint64_t)sign * record->memory;
 }
 
-static void count_messages(struct mqtt_service *s, struct mqtt_vhost_records *v,
+// A collision only makes a queue stay.
+static uint64_t member_key(struct span vhost, struct span queue)
+{
+    return hash_u64(hash_bytes(vhost)) + hash_bytes(queue);
+}
+
+static void count_members(struct map *members, const struct mqtt_session_record *session, int sign)
+{
+    struct reader r = reader_of(session->subscriptions);
+    for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
+        if (!mqtt_filter_is_shared(t.filter)) {
+            continue;
+        }
+        const struct mqtt_name name = mqtt_shared_queue_name(t.filter);
+        const uint64_t key = member_key(session->vhost, span_str(name.text));
+        const uintptr_t sum = (uintptr_t)map_get(members, key) + (uintptr_t)sign;
+        if (sum > 0) {
+            map_put(members, key, (void *)sum);  // NOLINT(performance-no-int-to-ptr)
+        } else {
+            map_remove(members, key);
+        }
+    }
+}
+
+bool mqtt_store_has_member(const struct mqtt_service *s, struct span vhost, struct span queue)
+{
+    return map_get(&s->store.members, member_key(vhost, queue)) != NULL;
+}
+
+static void count_contents(struct mqtt_service *s, struct mqtt_vhost_records *v,
                            const struct mqtt_record *record, int sign)
 {
     struct mqtt_session_record session;
@@ -32,6 +61,7 @@ static void count_messages(struct mqtt_service *s, struct mqtt_vhost_records *v,
         mqtt_receipts_count_doubts(&s->store.in_doubt, session.receipts, sign);
         mqtt_pins_count(s, v, session.outbox, sign);
         mqtt_handovers_count(&v->handed_over, &session, sign);
+        count_members(&s->store.members, &session, sign);
     } else if (record->kind == MQTT_JOINS) {
         mqtt_handovers_count_left(&v->handed_over, mqtt_joins_fingerprints(record->payload), sign);
     }
@@ -41,7 +71,7 @@ static void count_messages(struct mqtt_service *s, struct mqtt_vhost_records *v,
 static void record_free(struct mqtt_service *s, struct mqtt_vhost_records *v, struct mqtt_record *record)
 {
     mqtt_expiry_remove(s, record);
-    count_messages(s, v, record, -1);
+    count_contents(s, v, record, -1);
     usage_add(&s->store.usage[record->kind], record, -1);
     usage_add(&v->usage[record->kind], record, -1);
     slab_free(record, sizeof(*record) + record->payload.len);
@@ -114,7 +144,7 @@ static void note_change(struct mqtt_service *s, enum mqtt_record_kind kind, cons
     usage_add(&s->store.usage[kind], record, 1);
     usage_add(&v->usage[kind], record, 1);
     map_put_bytes(&v->records[kind], mqtt_key_span(&record->key), record);
-    count_messages(s, v, record, 1);
+    count_contents(s, v, record, 1);
     if (old) {
         record_free(s, v, old);
     }
@@ -185,6 +215,7 @@ void mqtt_store_init(struct mqtt_service *s)
 {
     map_init_bytes(&s->store.vhosts);
     map_init_u64(&s->store.in_doubt);
+    map_init_u64(&s->store.members);
     metastore_subscribe(
         s->metastore, s->shared->cluster.worker,
         &(struct meta_subscriber){.change = on_change, .reset = on_reset, .loaded = on_loaded, .ctx = s});
@@ -282,20 +313,31 @@ struct meta_path mqtt_store_queue_path(struct span vhost, struct span queue)
     return (struct meta_path){4, {span_str("vhosts"), vhost, span_str("queues"), queue}};
 }
 
+static void put_joins(struct meta_command *command, struct span vhost, struct span filter, struct span queue)
+{
+    const struct mqtt_key key = mqtt_key_for(vhost, filter);
+    const struct meta_path path = mqtt_store_path(MQTT_JOINS, &key);
+    const struct meta_path queue_path = mqtt_store_queue_path(vhost, queue);
+    struct buf payload = {0};
+    mqtt_joins_put(&payload, vhost);
+    meta_put(command, &path, buf_span(&payload), META_IF_ANY, 0);
+    meta_keep_while(command, &queue_path, false);
+    buf_deinit(&payload);
+}
+
+// sweep.c knows only the name of the queue, and so needs a record that it can find by that.
 void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filter, meta_done_fn *done,
                      void *ctx)
 {
-    const struct mqtt_key key = mqtt_key_for(vhost, filter);
     const struct mqtt_name name = mqtt_shared_queue_name(filter);
-    const struct meta_path path = mqtt_store_path(MQTT_JOINS, &key);
-    const struct meta_path queue = mqtt_store_queue_path(vhost, span_str(name.text));
-    struct buf payload = {0};
-    mqtt_joins_put(&payload, vhost);
+    const struct span queue = span_str(name.text);
     struct meta_command command;
     meta_command_init(&command);
-    meta_put(&command, &path, buf_span(&payload), META_IF_ANY, 0);
-    meta_keep_while(&command, &queue, false);
-    buf_deinit(&payload);
+    put_joins(&command, vhost, filter, queue);
+    struct mqtt_name by_name;
+    if (mqtt_filter_of_shared_queue(queue, &by_name) && !span_equal(span_str(by_name.text), filter)) {
+        put_joins(&command, vhost, span_str(by_name.text), queue);
+    }
     mqtt_store_submit(s, &command, done, ctx);
 }
 

@@ -47,6 +47,7 @@ struct mqtt_store {
     struct map vhosts;  // Name -> struct mqtt_vhost_records
     struct mqtt_usage usage[MQTT_RECORD_KINDS];
     struct map in_doubt;  // Half of the fingerprint of each QoS 2 message that a record has as not routed.
+    struct map members;   // The hash of a shared queue -> how many records of sessions have its filter.
     uint64_t generation;  // Raised when a snapshot replaces the metadata.
     uint64_t watermark;   // The latest that was not meant to block publishers.
     bool is_loaded;
@@ -68,7 +69,10 @@ void mqtt_store_submit(struct mqtt_service *s, struct meta_command *command, met
 // The same for a change that a client is told of: a success is reported once it is behind every gate.
 void mqtt_store_submit_answered(struct mqtt_service *s, struct meta_command *command, meta_done_fn *done,
                                 void *ctx);
-// Changes the record of joins of a shared subscription. It fails with RC_NOT_FOUND if there is no queue.
+// Whether any record of a session has the filter of this shared queue.
+bool mqtt_store_has_member(const struct mqtt_service *s, struct span vhost, struct span queue);
+// Changes the record of joins of a shared subscription, and that of mqtt_filter_of_shared_queue if this is
+// another. It fails with RC_NOT_FOUND if there is no queue.
 void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filter, meta_done_fn *done,
                      void *ctx);
 

@@ -21,6 +21,7 @@ struct shared_join {
     enum rc rc;      // Of its last step,
     bool is_denied;  // and whether that has failed for lack of a permission.
     bool is_extended;
+    bool has_unused_queue;  // It has declared the queue, and not begun to consume from it.
     uint8_t attempts;
 };
 
@@ -61,6 +62,9 @@ void mqtt_joins_deinit(struct mqtt_joins *joins)
     assert(joins->unanswered == 0);
     for (struct shared_join *j = joins->first, *next; j; j = next) {
         next = j->next;
+        if (j->has_unused_queue) {
+            mqtt_shared_queue_abandon(j->client->service, j->client->session.vhost_name, j->terms.filter);
+        }
         free(j);
     }
     *joins = (struct mqtt_joins){0};
@@ -192,7 +196,9 @@ static void consume_all(struct mqtt_client *c)
         j->rc = RC_OK;
         j->sub = mqtt_subscription_add(c, &j->terms);
         j->sub->is_joining = true;
-        if (!mqtt_subscription_consume(j->sub)) {
+        if (mqtt_subscription_consume(j->sub)) {
+            j->has_unused_queue = false;
+        } else {
             give_up(j, !mqtt_queue_of(c, &j->terms));
         }
     }
@@ -250,6 +256,7 @@ static void declare_all(struct mqtt_client *c)
         j->is_extended = false;
         if (!mqtt_queue_of(c, &j->terms)) {
             joins_of(c)->unanswered++;
+            j->has_unused_queue = true;
             mqtt_start_declaring(c, &j->terms, &j->call, on_answer);
         }
     }

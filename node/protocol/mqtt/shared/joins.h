@@ -20,4 +20,5 @@ bool mqtt_joins_take(const struct mqtt_client *c, struct span filter);
 void mqtt_joins_add(struct mqtt_client *c, const struct mqtt_terms *t);
 // Makes the subscriptions, and runs the step when none is left.
 void mqtt_joins_make(struct mqtt_client *c, mqtt_step_fn *step);
+// Gives up the queues that they have declared and never used.
 void mqtt_joins_deinit(struct mqtt_joins *joins);

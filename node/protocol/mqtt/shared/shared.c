@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // Deleting the queue of a shared subscription when its last member has left.
 //
-// A member is a consumer of the queue, or a stored session that has the filter. Both take time to look for,
+// A member is a consumer of the queue, or a stored session that has the filter. Looking for them takes time,
 // and a client may join meanwhile. So a client that joins first becomes a consumer and then writes the
 // queue's record of joins (joins.c). This file reads that record before it looks, and deletes the queue
 // only on the condition that the record is unchanged. If the deletion wins, the client starts again before
 // its SUBACK.
 //
 // A lasting member is in its session's record before it stops consuming, so consumers are counted first.
-#include "node/base/slice.h"
 #include "node/protocol/mqtt/client.h"
 
 enum { ANSWER_TIMEOUT_MS = 10000 };
@@ -19,15 +18,13 @@ struct search {
     struct mqtt_key key;
     uint64_t joins_version;  // 0: there was no record.
     uint64_t group;          // Of the queue.
-    struct map_cursor sessions;
-    bool is_found;
     struct gate_wait at_gate;
     void (*after_barrier)(struct search *search);
 };
 
 static void search_end(void *ctx, const struct broker_result *result)
 {
-    (void)result;  // A queue that stays is deleted when its next member leaves.
+    (void)result;  // sweep.c finds a queue that has stayed.
     struct search *search = ctx;
     buf_deinit(&search->vhost);
     buf_deinit(&search->filter);
@@ -70,27 +67,12 @@ static void barrier_then(struct search *search, void (*next)(struct search *sear
     metastore_catch_up(s->metastore, s->shared->cluster.worker, on_barrier, search);
 }
 
-static bool look_at_session(void *ctx)
+static void delete_unless_stored(struct search *search)
 {
-    struct search *search = ctx;
-    const struct mqtt_record *record = map_cursor_next(&search->sessions);
-    struct mqtt_session_record session;
-    if (record && mqtt_session_record_read(record->payload, &session)) {
-        struct reader r = reader_of(session.subscriptions);
-        for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
-            search->is_found |= span_equal(t.filter, buf_span(&search->filter));
-        }
-    }
-    return record && !search->is_found;
-}
-
-static void delete_unless_found(void *ctx)
-{
-    struct search *search = ctx;
-    map_cursor_close(&search->sessions);
     struct broker_vhost *v;
-    const struct broker_queue *q = search->is_found ? NULL : queue_of(search, &v);
+    const struct broker_queue *q = queue_of(search, &v);
     if (!q || q->target->group != search->group ||
+        mqtt_store_has_member(search->service, buf_span(&search->vhost), q->name) ||
         mqtt_vhost_is_passive(search->service, buf_span(&search->vhost))) {
         search_end(search, NULL);
         return;
@@ -103,17 +85,10 @@ static void delete_unless_found(void *ctx)
                                      search_end, search);
 }
 
-static void look_at_sessions(struct search *search)
-{
-    mqtt_store_open(search->service, buf_span(&search->vhost), MQTT_SESSIONS, &search->sessions);
-    slice_start("looking for members of a shared MQTT subscription", look_at_session, delete_unless_found,
-                search);
-}
-
 static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
 {
     if (rc == RC_OK && info->consumers == 0) {
-        barrier_then(ctx, look_at_sessions);
+        barrier_then(ctx, delete_unless_stored);
     } else {
         search_end(ctx, NULL);
     }
