@@ -158,6 +158,22 @@ def test_a_filter_keeps_the_binding_that_another_with_its_key_leaves_in_the_same
         assert client.receive().topic == "key/a"
 
 
+@pytest.mark.parametrize("others", [0, 20])
+@pytest.mark.parametrize("twins", [("a/*", "a/+"), ("a.b/*", "a.b/+"), (f"a/{'b' * 300}", f"a/{'c' * 300}")],
+                         ids=["asterisk", "dot", "long"])
+def test_a_binding_goes_with_the_last_filter_that_has_its_key(single, twins, others):
+    """A session with more than a few subscriptions looks them up in an index."""
+    client_id = f"twins{others}-{len(twins[0])}"
+    with connect(single, client_id, version=4) as client:
+        assert set(subscribe(client, [(name, 1) for name in ["first", *map(str, range(others))]])) == {1}
+        for first, last in (twins, twins[::-1]):
+            assert subscribe(client, [(name, 1) for name in twins]) == [1, 1]
+            unsubscribe(client, [first])
+            assert len(bindings(single, client_id)) == others + 2
+            unsubscribe(client, [last])
+            assert len(bindings(single, client_id)) == others + 1
+
+
 @pytest.mark.parametrize("qos", [0, 1])
 def test_an_unsubscribe_removes_a_binding_that_has_outlasted_its_subscription(single, qos):
     """A node that crashes in the middle of a request leaves such a binding."""

@@ -225,31 +225,17 @@ struct stale_search {
     bool is_found;
 };
 
-static bool uses(const struct stale_search *search, const struct mqtt_subscription *sub, struct span key)
-{
-    const struct mqtt_terms *t = &sub->terms;
-    struct mqtt_key_storage storage;
-    return !sub->node && !mqtt_filter_is_shared(t->filter) && mqtt_queue_qos(t) == search->qos &&
-           span_equal(mqtt_binding_key(search->client->service, t, &storage), key);
-}
-
 // Several filters can have one key: long ones, and those that differ only in "*" and "+" or in "." and "/".
 static bool is_wanted(const struct stale_search *search, const struct broker_binding *binding)
 {
     const struct mqtt_client *c = search->client;
     const struct mqtt_subscription *own = mqtt_subscription_find(c, search->filter);
-    if (own && uses(search, own, binding->key)) {
+    if (own && mqtt_subscription_uses_key(own, search->qos, binding->key)) {
         struct mqtt_terms bound = own->terms;
         return read_arguments(binding->arguments, &bound) == (c->version == MQTT_5) &&
                bound.options == own->terms.options && bound.id == own->terms.id;
     }
-    mqtt_subscriptions_each(sub, &c->subscriptions)
-    {
-        if (uses(search, sub, binding->key)) {
-            return true;
-        }
-    }
-    return false;
+    return mqtt_subscriptions_use_key(c, search->qos, binding->key);
 }
 
 static void look_at_binding(void *ctx, const struct broker_binding *binding)

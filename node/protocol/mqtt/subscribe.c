@@ -20,14 +20,10 @@ static bool can_store(const struct mqtt_client *c, struct span filter)
 {
     const struct mqtt_filter_batch *batch = &c->request->batch;
     const struct mqtt_joins *joins = &c->request->joins;
-    size_t bytes = filter.len + joins->filter_bytes + (c->is_lasting ? batch->new_bytes : 0);
-    size_t count = 1 + joins->count + (c->is_lasting ? batch->new_count : 0);
-    mqtt_subscriptions_each(sub, &c->subscriptions)
-    {
-        const struct span other = sub->terms.filter;
-        bytes += is_stored(c, other) ? other.len : 0;
-        count += is_stored(c, other);
-    }
+    const size_t bytes = mqtt_subscriptions_stored_bytes(c) + filter.len + joins->filter_bytes +
+                         (c->is_lasting ? batch->new_bytes : 0);
+    const size_t count =
+        mqtt_subscriptions_stored_count(c) + 1 + joins->count + (c->is_lasting ? batch->new_count : 0);
     return bytes <= STORED_FILTER_BYTES_MAX && count <= STORED_FILTERS_MAX &&
            !(c->is_lasting && mqtt_sessions_are_full(c->service, c->session.vhost_name));
 }

@@ -5,6 +5,8 @@
 
 struct mqtt_client;
 
+enum { MQTT_KEY_FORMS = 2 };  // As in enum mqtt_key_form.
+
 struct mqtt_subscription {
     struct list link;  // mqtt_subscriptions.all
     struct mqtt_client *client;
@@ -16,6 +18,7 @@ struct mqtt_subscription {
     } binding;
     bool is_joining;                        // It is shared, and not granted yet (shared/joins.c).
     struct mqtt_subscription *same_filter;  // In the tree of its client.
+    struct list same_key[MQTT_KEY_FORMS];   // Rings without a head, of which `by_key` has one member.
     struct mqtt_scans *scans;               // See retained_send.c.
     struct topic_node *node;                // Set if the subscription is direct.
     struct list direct_link;                // In that node.
@@ -25,7 +28,10 @@ struct mqtt_subscription {
 struct mqtt_subscriptions {
     struct list all;            // Oldest first.
     struct topic_tree filters;  // It is empty while there are only a few.
-    uint32_t count;
+    // One map for each form: the hash of a binding key -> a subscription. It is NULL while the tree is empty.
+    struct map *by_key;
+    uint32_t count, shared_count, dotted_count;
+    size_t bytes, shared_bytes;  // Of their filters.
 };
 
 void mqtt_subscriptions_init(struct mqtt_client *c);
@@ -35,6 +41,10 @@ static inline uint32_t mqtt_subscriptions_count(const struct mqtt_subscriptions 
 {
     return subs->count;
 }
+
+// How many of them the record of the session has, and how long their filters are together.
+uint32_t mqtt_subscriptions_stored_count(const struct mqtt_client *c);
+size_t mqtt_subscriptions_stored_bytes(const struct mqtt_client *c);
 
 // Returns the oldest if `after` is NULL, and NULL after the last.
 static inline struct mqtt_subscription *mqtt_subscriptions_next(const struct mqtt_subscriptions *subs,
@@ -56,3 +66,10 @@ struct mqtt_subscription *mqtt_subscription_find(const struct mqtt_client *c, st
 typedef void mqtt_match_fn(void *ctx, const struct mqtt_subscription *sub);
 uint64_t mqtt_subscriptions_match(const struct mqtt_client *c, struct span topic, mqtt_match_fn *each,
                                   void *ctx);
+// The same for those that may match a topic which the filter matches. It returns false, after passing only
+// some, if it cannot tell that cheaply.
+MUST_USE bool mqtt_subscriptions_overlap(const struct mqtt_client *c, struct span filter, mqtt_match_fn *each,
+                                         void *ctx);
+// Whether one of them needs a binding with that key to the session's queue for that QoS.
+bool mqtt_subscriptions_use_key(const struct mqtt_client *c, uint8_t qos, struct span key);
+bool mqtt_subscription_uses_key(const struct mqtt_subscription *sub, uint8_t qos, struct span key);

@@ -224,12 +224,56 @@ uint64_t topic_tree_match(const struct topic_tree *t, struct span topic, void (*
     return m.steps;
 }
 
-// ---- the topics of a filter ----
+// ---- the filters that overlap with a filter ----
 
 static bool is_rest_any(struct mqtt_levels filter)
 {
     return !filter.is_done && span_equal(filter.rest, span_str("#"));
 }
+
+static bool overlap_among(struct match *m, struct topic_node *siblings, struct mqtt_levels filter);
+
+// The node has matched all levels before these. Here `m->steps` counts down.
+static bool overlap_below(struct match *m, const struct topic_node *node, struct mqtt_levels filter)
+{
+    if (!node) {
+        return true;
+    }
+    if (m->steps-- == 0) {
+        return false;
+    }
+    if (filter.is_done || is_rest_any(filter)) {
+        report(m, node);
+    }
+    return overlap_among(m, node->children, filter);
+}
+
+static bool overlap_among(struct match *m, struct topic_node *siblings, struct mqtt_levels filter)
+{
+    report(m, find(siblings, span_str("#")));
+    struct span level = span_str("+");
+    if (!is_rest_any(filter) && !mqtt_levels_next(&filter, &level)) {
+        return true;
+    }
+    if (!span_equal(level, span_str("+"))) {
+        return overlap_below(m, find(siblings, level), filter) &&
+               overlap_below(m, find(siblings, span_str("+")), filter);
+    }
+    const struct topic_node *node = first_from(siblings, span_str(""), true);
+    while (node && overlap_below(m, node, filter)) {
+        node = first_from(siblings, level_of(node), false);
+    }
+    return !node;
+}
+
+bool topic_tree_overlap(const struct topic_tree *t, struct span filter, uint32_t steps,
+                        void (*each)(void *ctx, void *value), void *ctx)
+{
+    struct match m = {.each = each, .ctx = ctx, .steps = steps};
+    return overlap_among(&m, t->first_levels, (struct mqtt_levels){.rest = filter});
+}
+
+// ---- the topics of a filter ----
 
 static struct topic_node *next_for_wildcard(const struct topic_scan *scan, struct topic_node *siblings,
                                             struct span from, bool is_inclusive)

@@ -8,6 +8,7 @@
 // Thread: the owner's. No function does I/O.
 #pragma once
 #include "node/base/buf.h"
+#include "node/base/rc.h"
 
 enum { TOPIC_NODE_BYTES = 64 };  // About what a level takes in memory, apart from its text.
 
@@ -40,6 +41,11 @@ void topic_node_path(const struct topic_node *node, struct buf *to);  // Replace
 // number of nodes that it has looked at.
 uint64_t topic_tree_match(const struct topic_tree *t, struct span topic, void (*each)(void *ctx, void *value),
                           void *ctx);
+
+// The same for each filter that mqtt_filters_overlap finds to overlap with this one, of which it may pass
+// some twice. Returns false if it has stopped because it would look at more than `steps` nodes.
+MUST_USE bool topic_tree_overlap(const struct topic_tree *t, struct span filter, uint32_t steps,
+                                 void (*each)(void *ctx, void *value), void *ctx);
 
 // For a tree of topics.
 struct topic_scan {

@@ -104,6 +104,11 @@ bool mqtt_filters_may_overlap(struct span a, struct span b)
            mqtt_filters_overlap(mqtt_topic_of(a, undotted[0]), mqtt_topic_of(b, undotted[1]));
 }
 
+static void note_way(void *ways, const struct mqtt_subscription *sub)
+{
+    *(unsigned *)ways |= MQTT_WAY(mqtt_way_of(sub));
+}
+
 // Which of the ways `among` have a subscription that shares a topic with the filter.
 static unsigned overlapping_ways(const struct mqtt_client *c, struct span filter, unsigned among)
 {
@@ -111,6 +116,10 @@ static unsigned overlapping_ways(const struct mqtt_client *c, struct span filter
              (mqtt_sources_own(&c->sources, 1) ? MQTT_WAY(MQTT_BY_QUEUE_1) : 0) |
              (mqtt_receiver_is_subscribed(&c->receiver) ? MQTT_WAY(MQTT_DIRECTLY) : 0);
     unsigned found = 0;
+    if (among == 0 || mqtt_subscriptions_overlap(c, filter, note_way, &found)) {
+        return found & among;
+    }
+    found &= among;
     uint32_t compared = 0;
     mqtt_subscriptions_each(sub, &c->subscriptions)
     {

@@ -126,6 +126,28 @@ START_TEST(a_topic_finds_each_matching_filter_once)
 }
 END_TEST
 
+START_TEST(a_filter_finds_the_filters_that_overlap_with_it_or_says_that_it_has_stopped)
+{
+    static struct path filters[PATHS];
+    struct topic_tree t = {0};
+    for (uint64_t seed = 1, round = 0; round < 3000; round++) {
+        change(&t, &filters[hash_u64(++seed) % PATHS], &seed, true);
+        char filter[64];
+        random_path(&seed, true, filter);
+        const uint32_t steps = round % 2 ? UINT32_MAX : (uint32_t)(round % 20);
+        const bool is_complete = topic_tree_overlap(&t, span_str(filter), steps, count_value, NULL);
+        ck_assert(is_complete || steps != UINT32_MAX);
+        for (struct path *p = filters; p < filters + PATHS; p->found = 0, p++) {
+            const bool overlaps = p->node && mqtt_filters_overlap(span_str(p->text), span_str(filter));
+            if (p->found > 0 ? !overlaps : overlaps && is_complete) {
+                ck_abort_msg("%s finds %s %u times", filter, p->text, p->found);
+            }
+        }
+    }
+    expect_empty_without(&t, filters, PATHS);
+}
+END_TEST
+
 START_TEST(a_filter_finds_each_matching_topic_once_wherever_the_scan_stops)
 {
     static struct path topics[PATHS];
@@ -174,6 +196,7 @@ int main(void)
     tcase_set_timeout(tests, 60);
     tcase_add_test(tests, filters_overlap_if_a_topic_matches_both);
     tcase_add_test(tests, a_topic_finds_each_matching_filter_once);
+    tcase_add_test(tests, a_filter_finds_the_filters_that_overlap_with_it_or_says_that_it_has_stopped);
     tcase_add_test(tests, a_filter_finds_each_matching_topic_once_wherever_the_scan_stops);
     tcase_add_test(tests, the_work_does_not_follow_what_does_not_match);
     return suite_run("topic_tree", tests);
