@@ -40,6 +40,7 @@ struct publisher {
     struct cached_route
         *routes;  // routes_cap of them and one for uncached results; NULL before the first use.
     uint32_t routes_cap;
+    uint32_t last_route;         // The low bits of the last route's hash.
     uint64_t routes_generation;  // From 1; raised whenever a queue is dropped or ends.
 };
 

@@ -84,10 +84,10 @@ static void routes_resize(struct publisher *p, uint32_t cap)
     p->routes_cap = cap;
 }
 
-static bool is_of(const struct cached_route *r, uint64_t hash, struct span exchange, struct span key)
+static inline bool is_of(const struct cached_route *r, struct span exchange, struct span key)
 {
-    return r->hash == hash && span_equal(span_of(r->key, r->exchange_len), exchange) &&
-           span_equal(span_of(r->key + r->exchange_len, r->key_len), key);
+    return r->generation != 0 && span_equal(span_of(r->key + r->exchange_len, r->key_len), key) &&
+           span_equal(span_of(r->key, r->exchange_len), exchange);
 }
 
 static bool still_holds(const struct publisher *p, struct cached_route *r)
@@ -355,10 +355,15 @@ static enum publish_status find_route(struct publisher *p, const struct publicat
     uint64_t hash = 0;
     struct cached_route *slot = &p->routes[p->routes_cap];
     if (can_cache) {
-        hash = hash_bytes(exchange) * 31 + hash_bytes(key);
+        // Most publishers repeat their last route, which is then found without hashing.
+        slot = &p->routes[p->last_route & (p->routes_cap - 1)];
+        const bool is_repeat = is_of(slot, exchange, key);
+        hash = is_repeat ? slot->hash : hash_bytes(exchange) * 31 + hash_bytes(key);
+        p->last_route = (uint32_t)hash;
         slot = &p->routes[hash & (p->routes_cap - 1)];
         const bool is_live = still_holds(p, slot);
-        if (is_live && is_of(slot, hash, exchange, key) && fits_budget(p, slot->queues_count, &m->message)) {
+        if (is_live && (is_repeat || (slot->hash == hash && is_of(slot, exchange, key))) &&
+            fits_budget(p, slot->queues_count, &m->message)) {
             return route_of(p, slot, m, 0, route, error);
         }
         if (is_live && p->routes_cap < ROUTES_MOST) {
