@@ -48,6 +48,15 @@ uint8_t *chunk_buf_extend(struct chunk_buf **buf, size_t n)
     return b->bytes + b->len - n;
 }
 
+void chunk_buf_fit(struct chunk_buf **buf)
+{
+    struct chunk_buf *b = *buf;
+    if (b->cap - b->len > b->len / 2 + CHUNK_HEAD_MAX) {
+        *buf = b = mem_realloc(b, sizeof(*b) + b->len);
+        b->cap = b->len;
+    }
+}
+
 struct chunk_buf *chunk_buf_hold(struct chunk_buf *buf)
 {
     atomic_fetch_add_explicit(&buf->shared_refs, 1, memory_order_relaxed);
@@ -139,7 +148,9 @@ struct chunk_slice chunk_seal(struct chunk_buf *buf, const struct chunk *c)
     const size_t data_bytes = buf->len - CHUNK_HEAD_MAX;
     const size_t trailer_bytes = c->tracking.len + CHUNK_FOOTER_BYTES;
     assert(buf->len + trailer_bytes <= CHUNK_BYTES_MAX);
-    uint8_t *trailer_at = chunk_buf_extend(&buf, trailer_bytes);
+    chunk_buf_extend(&buf, trailer_bytes);
+    chunk_buf_fit(&buf);
+    uint8_t *trailer_at = buf->bytes + buf->len - trailer_bytes;
 
     struct buf head = {.ptr = buf->bytes + CHUNK_HEAD_MAX - chunk_head_bytes(c), .cap = chunk_head_bytes(c)};
     buf_u8(&head, MAGIC_AND_VERSION);

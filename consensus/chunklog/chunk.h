@@ -53,6 +53,8 @@ struct chunk_buf *chunk_buf_create(size_t cap);
 struct chunk_buf *chunk_buf_adopt(struct buf *b);
 // Appends `n` uninitialized bytes to a buffer that has one owner, moving it if it has to grow.
 uint8_t *chunk_buf_extend(struct chunk_buf **buf, size_t n);
+// Gives back the unused end of such a buffer if that is large, which may move it too.
+void chunk_buf_fit(struct chunk_buf **buf);
 struct chunk_buf *chunk_buf_hold(struct chunk_buf *buf);
 void chunk_buf_release(struct chunk_buf *buf);  // Accepts NULL.
 

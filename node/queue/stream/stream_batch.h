@@ -35,9 +35,10 @@ struct stream_batch_entry_wire {
 } __attribute__((packed));
 static_assert(sizeof(struct stream_batch_entry_wire) == 20, "it is sent as it is");
 
-// How many entries the next batch or chunk may have. It starts zeroed.
+// How many entries the next batch or chunk may have, and how large it may become. It starts zeroed.
 struct stream_burst {
     uint32_t entries_max;
+    uint32_t bytes_hint;  // Growing a buffer copies its entries, while giving back its end copies nothing.
     uint64_t ends_at_ns;
 };
 
@@ -46,8 +47,16 @@ static inline void stream_burst_note(struct stream_burst *b, uint64_t now_ns)
 {
     if (now_ns >= b->ends_at_ns) {
         b->entries_max = STREAM_FIRST_CHUNK_ENTRIES;
+        b->bytes_hint = 0;
     }
     b->ends_at_ns = now_ns + STREAM_BURST_GAP_MS * NS_PER_MS;
+}
+
+// Call it when one ends. Large and small ones alternate, so the hint falls slowly.
+static inline void stream_burst_note_size(struct stream_burst *b, size_t bytes)
+{
+    b->bytes_hint =
+        max_u32((uint32_t)min_size(bytes, 2 * STREAM_BATCH_BYTES), b->bytes_hint - b->bytes_hint / 8);
 }
 
 // Call it when one is full.

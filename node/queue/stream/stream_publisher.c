@@ -42,7 +42,6 @@ struct stream_publisher {
     void *ctx;
     struct chunk_buf *open;  // The entries of the batch that is being gathered, or NULL,
     struct buf open_table;   // and their stream_batch_entry_wire.
-    size_t size_hint;        // Of the previous batch.
     struct stream_burst burst;
     struct list batches;  // Unconfirmed, oldest first.
     struct list *unsent;  // The first one that this attempt has not sent; `&batches` if there is none.
@@ -112,7 +111,8 @@ static void close_batch(struct stream_publisher *p)
                         .count = (uint32_t)(p->open_table.len / sizeof(struct stream_batch_entry_wire))};
     append(&b->payload, buf_span(&p->open_table));
     append(&b->payload, span_of(p->reference, p->reference_len));
-    p->size_hint = b->payload->len <= 2 * STREAM_BATCH_BYTES ? b->payload->len : 0;
+    chunk_buf_fit(&b->payload);
+    stream_burst_note_size(&p->burst, b->payload->len);
     p->open = NULL;
     p->open_table.len = 0;
     list_add_tail(&p->batches, &b->link);
@@ -132,7 +132,8 @@ static uint8_t *reserve(struct stream_publisher *p, size_t bytes)
     if (p->open == NULL) {
         stream_burst_note(&p->burst, clock_mono_ns(p->client.service->config.store.clock));
         const size_t least = bytes + sizeof(struct stream_batch_entry_wire) + p->reference_len;
-        const size_t hint = budget_window(p->client.service->config.budget, BUDGET_PUBLISHES, p->size_hint);
+        const size_t hint =
+            budget_window(p->client.service->config.budget, BUDGET_PUBLISHES, p->burst.bytes_hint);
         p->open = chunk_buf_create(hint > least ? hint : least);
         stream_client_wake(&p->client);
     }
@@ -169,7 +170,6 @@ void stream_publish_copy(struct stream_publisher *p, struct span encoded)
 {
     const struct stream_batch_entry_wire row = {.bytes = (uint32_t)encoded.len};
     p->kind = STREAM_BATCH_OF_COPY;
-    p->size_hint = 0;
     memcpy(reserve(p, encoded.len), encoded.ptr, encoded.len);
     buf_bytes(&p->open_table, &row, sizeof(row));
     p->bytes += sizeof(row);

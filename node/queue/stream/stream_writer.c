@@ -136,6 +136,7 @@ static void seal(struct stream_replica *r)
     assert(rc == RC_OK);
     append_chunk(r, w->open != NULL ? w->open : chunk_begin(0), &c);
     assert(c.index == index);
+    stream_burst_note_size(&w->burst, c.size);
     buf_deinit(&items);
     w->chunks_since_snapshot = c.flags & CHUNK_HAS_SNAPSHOT ? 0 : w->chunks_since_snapshot + 1;
     w->open = NULL;
@@ -229,7 +230,8 @@ static void add_entries(struct stream_replica *r, const struct batch_view *batch
     }
     if (w->open == NULL) {
         stream_burst_note(&w->burst, r->service->now_ns);
-        w->open = chunk_begin(batch->data.len + 2 * STREAM_REFERENCE_MAX * (batch->reference.len > 0));
+        w->open = chunk_begin(max_size(batch->data.len, w->burst.bytes_hint) +
+                              2 * STREAM_REFERENCE_MAX * (batch->reference.len > 0));
         w->bloom_bytes = r->stream->settings.filter_bytes;
         memset(w->bloom, 0, w->bloom_bytes);
     }
