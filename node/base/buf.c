@@ -14,8 +14,11 @@ void buf_init(struct buf *b)
 
 void buf_deinit(struct buf *b)
 {
-    free(b->ptr);
+    uint8_t *ptr = b->ptr;
     *b = (struct buf){0};
+    if (ptr) {  // Many buffers on the path of a message are never used.
+        free(ptr);
+    }
 }
 
 void buf_grow(struct buf *b, size_t n)

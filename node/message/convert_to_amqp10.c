@@ -38,7 +38,7 @@ static void put_header(struct buf *to, const struct content_properties *p)
     amqp10_fields_put(to, AMQP10_HEADER, fields, AMQP10_HEADER_FIELDS);
 }
 
-static uint32_t put_text_annotation(struct buf *to, const char *key, struct span text)
+static inline uint32_t put_text_annotation(struct buf *to, const char *key, struct span text)
 {
     amqp10_put_symbol(to, key);
     amqp10_put(to, amqp10_bytes(AMQP10_STRING, text));

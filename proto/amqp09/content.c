@@ -33,6 +33,10 @@ enum rc content_properties_read_checked(struct span raw, struct content_properti
     if (p->flags & PROPERTY_DELIVERY_MODE) {
         p->delivery_mode = reader_u8(&r);
     }
+    // The later properties have the lower bits, and most messages have none of them.
+    if ((p->flags & (PROPERTY_DELIVERY_MODE - 1)) == 0) {
+        return reader_end(&r);
+    }
     if (p->flags & PROPERTY_PRIORITY) {
         p->priority = reader_u8(&r);
     }

@@ -13,8 +13,9 @@ static const char *const DESCRIPTOR_NAMES[] = {
     "amqp:footer:map",
 };
 
-// Returns the numeric descriptor of the section, or 0 if it is malformed.
-static uint64_t read_section(struct reader *r, struct amqp10_value *value)
+enum { SMALL_DESCRIPTOR = 0x0053 };  // A code of one byte follows.
+
+__attribute__((noinline)) static uint64_t read_any_section(struct reader *r, struct amqp10_value *value)
 {
     struct amqp10_value descriptor;
     if (!amqp10_read_descriptor(r, &descriptor) || !amqp10_read(r, value)) {
@@ -29,6 +30,18 @@ static uint64_t read_section(struct reader *r, struct amqp10_value *value)
         }
     }
     return 0;
+}
+
+// Returns the numeric descriptor of the section, or 0 if it is malformed.
+static inline uint64_t read_section(struct reader *r, struct amqp10_value *value)
+{
+    struct reader usual = *r;
+    if (reader_u16be(&usual) != SMALL_DESCRIPTOR) {
+        return read_any_section(r, value);
+    }
+    const uint8_t code = reader_u8(&usual);
+    *r = usual;
+    return amqp10_read(r, value) ? code : 0;
 }
 
 static bool keep(struct amqp10_value *to, const struct amqp10_value *value, enum amqp10_type type)
@@ -89,7 +102,7 @@ enum rc amqp10_sections_read(struct span message, struct amqp10_sections *out)
 // It passes only over sections in their usual encoding: a descriptor of one byte, and a value with a size.
 bool amqp10_sections_may_have_annotations(struct span message)
 {
-    enum { SMALL_DESCRIPTOR = 0x0053, FIRST_WITH_SIZE = 0xa0, WIDE_SIZE = 0x10 };
+    enum { FIRST_WITH_SIZE = 0xa0, WIDE_SIZE = 0x10 };
     struct reader r = reader_of(message);
     while (reader_left(&r) > 0 && !r.is_bad) {
         if (reader_u16be(&r) != SMALL_DESCRIPTOR || reader_u8(&r) == AMQP10_MESSAGE_ANNOTATIONS) {

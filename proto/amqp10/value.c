@@ -61,7 +61,7 @@ static inline uint32_t read_size(struct reader *r, uint8_t format)
     return format & FORMAT_WIDE ? reader_u32be(r) : reader_u8(r);
 }
 
-static void read_fixed(struct reader *r, uint8_t format, struct amqp10_value *out)
+static inline void read_fixed(struct reader *r, uint8_t format, struct amqp10_value *out)
 {
     const struct span bytes = reader_span(r, fixed_width(format));
     if (out->type == AMQP10_UUID) {
@@ -84,7 +84,7 @@ static bool has_no_width(struct span constructor)
     return is_whole && format >= FORMAT_NULL && format <= FORMAT_EMPTY_LIST;
 }
 
-static bool read_content(struct reader *r, uint8_t format, struct amqp10_value *out)
+static bool read_content(struct reader *restrict r, uint8_t format, struct amqp10_value *restrict out)
 {
     *out = (struct amqp10_value){.type = TYPES[format]};
     if (out->type == AMQP10_NULL) {
@@ -271,11 +271,6 @@ void amqp10_put(struct buf *b, struct amqp10_value value)
 void amqp10_put_flag(struct buf *b, bool is_set)
 {
     buf_u8(b, is_set ? FORMAT_TRUE : FORMAT_FALSE);
-}
-
-void amqp10_put_symbol(struct buf *b, const char *text)
-{
-    put_variable(b, AMQP10_SYMBOL, span_str(text));
 }
 
 void amqp10_put_descriptor(struct buf *b, uint8_t code)

@@ -68,10 +68,17 @@ static inline struct amqp10_value amqp10_bytes(enum amqp10_type type, struct spa
 void amqp10_put(struct buf *b, struct amqp10_value value);
 // Writes a boolean in one byte, where amqp10_put takes two.
 void amqp10_put_flag(struct buf *b, bool is_set);
-void amqp10_put_symbol(struct buf *b, const char *text);
 // Writes what precedes `len` bytes of a binary, string or symbol. The caller supplies the bytes.
 void amqp10_put_length(struct buf *b, enum amqp10_type type, size_t len);
 void amqp10_put_descriptor(struct buf *b, uint8_t code);
+
+// Writes a symbol of at most 255 bytes. It is inline, so that a constant costs no more than its stores.
+static inline void amqp10_put_symbol(struct buf *b, const char *text)
+{
+    enum { FORMAT_SHORT_SYMBOL = 0xa3 };
+    buf_u8(b, FORMAT_SHORT_SYMBOL);
+    buf_str8(b, span_str(text));
+}
 
 // A list or map: begin, write `count` values, end.
 size_t amqp10_begin(struct buf *b);
