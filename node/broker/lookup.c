@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Lookups and listings over the projection: what sessions and administration read. Nothing here changes anything.
 #include "node/base/map_cursor.h"
-#include "node/broker/internal.h"
+#include "node/broker/routing/exchange_type.h"
 
 const struct broker_exchange *broker_exchange_find(struct broker_vhost *v, struct span name)
 {
@@ -57,6 +57,16 @@ bool broker_binding_next(struct map_cursor *cursor, struct broker_binding *out)
     return b != NULL;
 }
 
+static bool is_longer(const struct list *list, uint32_t count)
+{
+    const struct list *item = list->next;
+    for (; item != list && count > 0; count--) {
+        item = item->next;
+    }
+    return item != list;
+}
+
+// A destination can have many keys, and a key many destinations, so it searches whichever has fewer bindings.
 size_t broker_binding_each_like(struct broker_vhost *v, const struct broker_binding *like,
                                 void (*each)(void *ctx, const struct broker_binding *x), void *ctx)
 {
@@ -66,6 +76,19 @@ size_t broker_binding_each_like(struct broker_vhost *v, const struct broker_bind
     size_t count = 0;
     if (!source || (!q && !x)) {
         return count;
+    }
+    if (source->pub.type == EXCHANGE_TOPIC) {
+        uint32_t with_key;
+        struct binding *const *all = topic_bindings_with_key(source, like->key, &with_key);
+        if (is_longer(q ? &q->incoming : &x->incoming, with_key)) {
+            for (; count < with_key; count++) {
+                const struct binding *b = all[count];
+                if (binding_queue(b) == q && binding_exchange(b) == x) {
+                    each(ctx, &(struct broker_binding){like->source, binding_destination(b), binding_key(b), binding_arguments(b), like->to_queue});
+                }
+            }
+            return count;
+        }
     }
     list_each(item, q ? &q->incoming : &x->incoming)
     {

@@ -57,6 +57,9 @@ extern const struct exchange_kind topic_exchange, headers_exchange, consistent_h
     modulus_hash_exchange, random_exchange, local_random_exchange, federation_upstream_exchange,
     jms_topic_exchange;
 
+// The bindings of a topic exchange that have exactly this key. The array is valid until any binding changes.
+struct binding *const *topic_bindings_with_key(const struct exchange *x, struct span key, uint32_t *count);
+
 // Bindings in no particular order. A binding is in at most one set; adding and removing take constant time.
 struct binding_set {
     struct binding **items;

@@ -66,7 +66,7 @@ void broker_queue_binding_each(const struct broker_queue *q,
                                void (*each)(void *ctx, const struct broker_binding *x), void *ctx);
 
 // Visits the bindings that have the source, destination and key of `like`. Returns how many bindings it has
-// looked at, which are all those of the destination.
+// looked at, which are at most those of the destination.
 size_t broker_binding_each_like(struct broker_vhost *v, const struct broker_binding *like,
                                 void (*each)(void *ctx, const struct broker_binding *x), void *ctx);
 

@@ -192,6 +192,21 @@ static void topic_add(struct exchange *x, struct binding *b)
     end_add(t, b);
 }
 
+struct binding *const *topic_bindings_with_key(const struct exchange *x, struct span key, uint32_t *count)
+{
+    const struct topic_node *t = x->index;
+    struct span word;
+    for (bool is_done = starts_done(key); t && next_word(&key, &is_done, &word);) {
+        t = child_find(t, word);
+    }
+    if (t && t->has_many_ends) {
+        *count = t->ends->count;
+        return t->ends->items;
+    }
+    *count = t && t->end;
+    return t ? &t->end : NULL;
+}
+
 // True if the node is empty afterwards.
 static bool remove_from(struct topic_node *t, struct span rest, bool is_done, struct binding *b)
 {

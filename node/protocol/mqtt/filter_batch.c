@@ -12,11 +12,7 @@
 #include "node/base/reply_code.h"
 #include "node/protocol/mqtt/outbox/outbox.h"
 
-enum {
-    MEMBERS_MAX = 128,
-    // Each member searches the session's bindings and subscriptions. This bounds the product of both counts.
-    COMPARISONS_MAX = 32768,
-};
+enum { MEMBERS_MAX = 128 };
 
 struct batch_member {
     struct batch_member *next;
@@ -62,9 +58,7 @@ static bool must_follow(const struct mqtt_filter_change *later, const struct mqt
 
 static bool is_full(const struct mqtt_client *c)
 {
-    const uint64_t count = batch_of(c)->count;
-    return count == MEMBERS_MAX || count * mqtt_subscriptions_count(&c->subscriptions) >= COMPARISONS_MAX ||
-           budget_is_tight(c->service->shared->budget, BUDGET_INPUT);
+    return batch_of(c)->count == MEMBERS_MAX || budget_is_tight(c->service->shared->budget, BUDGET_INPUT);
 }
 
 bool mqtt_batch_takes(struct mqtt_client *c, const struct mqtt_filter_change *change)

@@ -4,12 +4,14 @@
 // their number. With V=1 in the environment, the program prints them.
 #include "tests/unit/node/mqtt/mqtt_fixture.h"
 
-enum { SYNC_MS = 2, BATCH = 128 };
+enum { SYNC_MS = 2, BATCH = 128, SUBSCRIPTIONS_MAX = 10000 };
 enum { OTHER_COMMITS = 16 };  // For the session's queues and its record.
+enum { STORE_SYNCS = 1 };     // For each batch: the metadata store also syncs its own file after 2,048 rows.
 
 static struct peer *begin(bool is_lasting)
 {
-    fixture_begin(1, NULL);
+    // The simulator's small log files would add the syncs of new files.
+    fixture_begin(1, "warren.wal_file_bytes = 64MiB\nwarren.memtable_bytes = 64MiB");
     world_set_delays(fixture.world, SYNC_MS * SIM_MS, 0);
     return mqtt_open((struct login){.node = 1, .id = "hub", .is_lasting = is_lasting});
 }
@@ -53,10 +55,33 @@ START_TEST(filters_of_two_qos_that_share_no_topic_share_their_commits)
 }
 END_TEST
 
+START_TEST(the_commits_grow_no_faster_than_the_filters)
+{
+    const uint32_t count = _i < 2 ? 1000 : SUBSCRIPTIONS_MAX;
+    const bool is_lasting = _i % 2;
+    struct peer *p = begin(is_lasting);
+    const uint64_t subscribing = commits_for(p, count, "1", 1);
+    const uint64_t unsubscribing = commits_for(p, count, NULL, MQTT_SUCCESS);
+    ck_assert_uint_le(subscribing, allowed(count, 1 + STORE_SYNCS));
+    ck_assert_uint_le(unsubscribing, allowed(count, (is_lasting ? 2 : 1) + STORE_SYNCS));
+    fixture_end();
+}
+END_TEST
+
+START_TEST(filters_beyond_the_limit_wait_for_no_commit)
+{
+    ck_assert_uint_le(commits_for(begin(true), 4 * SUBSCRIPTIONS_MAX, "1", MQTT_QUOTA_EXCEEDED),
+                      allowed(SUBSCRIPTIONS_MAX, 1 + STORE_SYNCS));
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("mqtt_many_filters");
     tcase_set_timeout(tests, 240);
     tcase_add_loop_test(tests, filters_of_two_qos_that_share_no_topic_share_their_commits, 0, 2);
+    tcase_add_loop_test(tests, the_commits_grow_no_faster_than_the_filters, 0, 4);
+    tcase_add_test(tests, filters_beyond_the_limit_wait_for_no_commit);
     return suite_run("mqtt_many_filters", tests);
 }
