@@ -343,3 +343,34 @@ def test_the_lengths_of_a_queue_outlive_its_leader_and_a_reset_discards_them(own
     api.expect(204, "DELETE", "reset/n2@localhost")
     api.expect(404, "DELETE", "reset/n9@localhost")
     channel.connection.close()
+
+
+def test_the_queues_of_a_frozen_node_count_once_in_past_lengths(own_cluster):
+    cluster, api = own_cluster, Api(own_cluster, "n1")
+    channel = confirming(cluster, "n3")
+    for kind in TYPES[1:]:
+        declare(channel, kind, kind)
+        publish(channel, 10, key=kind)
+    channel.connection.close()
+    for kind in TYPES[1:]:
+        await_fields(api, f"queues/%2F/{kind}", messages=10, leader="n3@localhost")
+    before = next_sample(api)
+    next_sample(api)  # An absence begins with the last heartbeat, which may be older than this sample.
+    cluster.do("pause", "n3")
+    for kind in TYPES[1:]:
+        wait_until(lambda: api.get(f"queues/%2F/{kind}").get("leader") in ("n1@localhost", "n2@localhost"),
+                   "a new leader")
+    await_fields(api, "vhosts/%2F", messages=20)
+    frozen = next_sample(api)
+    cluster.do("resume", "n3")
+
+    def complete_since(node):
+        return Api(cluster, node).request("GET", f"overview?{ranges()}").headers["X-Warren-Complete-Since"]
+
+    for node in NODES:
+        wait_until(lambda: complete_since(node) != "never", "the node's return")
+        overview, vhost = (Api(cluster, node).get(f"{t}?{ranges()}") for t in ("overview", "vhosts/%2F"))
+        for totals in overview["queue_totals"], vhost:
+            assert values_at(totals, "messages", [before, frozen]) == [20, 20]
+            assert max(samples(totals, "messages_ready").values()) == 20
+        assert int(complete_since(node)) > frozen

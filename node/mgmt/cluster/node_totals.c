@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include "node/base/units.h"
 #include "node/mgmt/cluster_view.h"
+#include "node/mgmt/history/absences.h"
 #include <math.h>
 #include <stdlib.h>
 
@@ -17,11 +18,11 @@ static const struct history_fields *const fields[SERIES_COUNT] = {[MESSAGES] = &
                                                                   [RESOURCES] = &history_resource_fields};
 
 // A node that has returned leads its queues again within this time.
-enum { SETTLING_MS = SERIES_TICK_MS };
 
 struct node_totals {
     struct host_watcher watcher;
     uint64_t changed_ns;  // When this node started, or another was last lost or found.
+    struct absences absences;
     struct mgmt_timer timer;
     struct time_series series[SERIES_COUNT];
     uint64_t values[SERIES_COUNT][SERIES_FIELDS_MAX];  // As they were last read.
@@ -138,11 +139,15 @@ static void on_timer(void *ctx)
 
 static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, uint64_t incarnation)
 {
-    (void)node;
-    (void)verdict;
     (void)incarnation;
     struct mgmt *c = ctx;
     c->totals->changed_ns = host_now(c->config.host);
+    absences_note(&c->totals->absences, node, verdict, c->totals->changed_ns);
+}
+
+json_t *node_totals_absences(struct mgmt *c, int64_t now_ms)
+{
+    return absences_json(&c->totals->absences, host_now(c->config.host), now_ms);
 }
 
 uint64_t node_totals_complete_ms(struct mgmt *c)
@@ -150,7 +155,8 @@ uint64_t node_totals_complete_ms(struct mgmt *c)
     struct cluster_view view;
     cluster_view_get(c, &view);
     const uint64_t unchanged_ms = (host_now(c->config.host) - c->totals->changed_ns) / NS_PER_MS;
-    return view.nodes_up == view.nodes && unchanged_ms > SETTLING_MS ? unchanged_ms - SETTLING_MS : 0;
+    return view.nodes_up == view.nodes && unchanged_ms > NODE_SETTLING_MS ? unchanged_ms - NODE_SETTLING_MS
+                                                                          : 0;
 }
 
 void node_totals_start(struct mgmt *c)

@@ -7,6 +7,8 @@
 #include "node/mgmt/history/fields.h"
 #include "node/mgmt/operation.h"
 
+enum { NODE_SETTLING_MS = SERIES_TICK_MS };  // The time that queues take to find their leaders.
+
 void node_totals_start(struct mgmt *c);  // Once the node is a member.
 void node_totals_stop(struct mgmt *c);   // After the workers have ended.
 // Calls `done` later, when the current tick has its sample.
@@ -14,6 +16,7 @@ void node_totals_sample(struct mgmt *c, void (*done)(void *ctx), void *ctx);
 // For how long every member has been running and in reach, less the time that queues take to find their
 // leaders. Only the samples of that time are sure to have every node's part.
 uint64_t node_totals_complete_ms(struct mgmt *c);
+json_t *node_totals_absences(struct mgmt *c, int64_t now_ms);  // See absences_json.
 typedef void node_series_fn(void *ctx, const struct history_fields *fields, const struct time_series *s,
                             const uint64_t *values);
 void node_totals_each(struct mgmt *c, node_series_fn *each, void *ctx);

@@ -2,8 +2,10 @@
 // Asks every node for "local_history", and merges the parts one object at a time.
 #include "node/mgmt/history/collect.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/broker/queues.h"
 #include "node/mgmt/cluster/node_totals.h"
+#include "node/mgmt/history/absences.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
 
@@ -28,7 +30,12 @@ enum history_subject history_subject_find(const char *name)
 struct collection {
     struct mgmt *mgmt;
     enum history_subject subject;
-    json_t *parts;  // For each node that answered, its array of objects.
+    json_t *parts;     // For each node that answered, its array of objects.
+    json_t *nodes;     // Their ids.
+    json_t *absences;  // What they all report.
+    json_t *absent;    // For each of them, an array of the samples of lengths at which it was absent.
+    struct history_range lengths;
+    int64_t settled_ms;
     json_t *objects, *missing;
     size_t count;  // Of the objects, when all are merged.
     history_collected_fn *done;
@@ -100,9 +107,48 @@ static void choose_lengths(const struct collection *c, size_t position, size_t c
     }
 }
 
+// Gives the positions of the samples at which others may have led this node's queues.
+static json_t *absent_samples(struct collection *c, json_int_t node)
+{
+    bool is_absent[RANGE_STEPS_MAX + 1] = {0};
+    for (size_t a = 0; a < json_array_size(c->absences); a++) {
+        json_int_t of, from_ms, to_ms;
+        if (json_unpack(json_array_get(c->absences, a), "[I, I, I]", &of, &from_ms, &to_ms) != 0 ||
+            (of != node && of != ABSENCE_ANY_NODE) || to_ms > INT64_MAX / 2) {
+            continue;
+        }
+        to_ms += NODE_SETTLING_MS;
+        c->settled_ms = to_ms > c->settled_ms ? to_ms : c->settled_ms;
+        for (uint32_t i = 0; i < c->lengths.count; i++) {
+            const int64_t at_ms = c->lengths.newest_ms - i * c->lengths.step_ms;
+            is_absent[i] |= from_ms <= at_ms && at_ms < to_ms;
+        }
+    }
+    json_t *positions = json_array();
+    for (uint32_t i = 0; i < c->lengths.count; i++) {
+        if (is_absent[i]) {
+            json_array_append_new(positions, json_integer(i));
+        }
+    }
+    return positions;
+}
+
+static void leave_out(json_t *samples, json_t *positions)
+{
+    for (size_t i = 0; i < json_array_size(positions); i++) {
+        const size_t position = (size_t)json_integer_value(json_array_get(positions, i));
+        json_integer_set(json_array_get(samples, position), 0);
+    }
+}
+
 static bool merge_next(void *ctx)
 {
     struct collection *c = ctx;
+    json_t *node = json_array_get(c->nodes, json_array_size(c->absent));
+    if (node) {
+        json_array_append_new(c->absent, absent_samples(c, json_integer_value(node)));
+        return true;
+    }
     const size_t position = json_array_size(c->objects);
     if (position == c->count) {
         return false;
@@ -115,11 +161,12 @@ static bool merge_next(void *ctx)
         const char *name;
         json_object_foreach(part, name, samples)
         {
-            if (c->subject == HISTORY_OF_QUEUES &&
-                history_group_of(span_str(name)) == HISTORY_GROUP_LENGTHS) {
+            const bool is_length = history_group_of(span_str(name)) == HISTORY_GROUP_LENGTHS;
+            if (c->subject == HISTORY_OF_QUEUES && is_length) {
                 lengths_count = json_array_size(samples);
                 continue;
             }
+            leave_out(samples, is_length ? json_array_get(c->absent, p) : NULL);
             json_t *sums = samples_in(merged, name);
             for (size_t i = 0; i < json_array_size(samples); i++) {
                 history_add_sample(sums, i, (uint64_t)json_integer_value(json_array_get(samples, i)));
@@ -135,7 +182,10 @@ static void on_merged(void *ctx)
 {
     struct collection *c = ctx;
     mgmt_release(c->mgmt, c->parts);
-    c->done(c->ctx, c->objects, c->missing);
+    json_decref(c->nodes);
+    json_decref(c->absences);
+    json_decref(c->absent);
+    c->done(c->ctx, c->objects, c->missing, c->settled_ms);
     free(c);
 }
 
@@ -149,6 +199,9 @@ static void on_node(void *ctx, uint32_t node_id, json_t *answer)
     if (json_is_array(json_object_get(object, "objects"))) {
         json_array_append(c->parts, json_object_get(object, "objects"));
         json_object_del(object, "objects");
+        json_array_append_new(c->nodes, json_integer(node_id));
+        json_array_extend(c->absences, json_object_get(object, "absences"));
+        json_object_del(object, "absences");
     } else if (!json_object_get(answer, "stopped")) {
         json_array_append_new(c->missing, json_text(node_name_of(c->mgmt, node_id)));
     }
@@ -166,11 +219,18 @@ void history_collect(struct mgmt_request *r, enum history_subject subject, json_
     *c = (struct collection){.mgmt = r->mgmt,
                              .subject = subject,
                              .parts = json_array(),
+                             .nodes = json_array(),
+                             .absences = json_array(),
+                             .absent = json_array(),
                              .objects = json_array(),
                              .missing = json_array(),
                              .count = history_subject_is_sum(subject) ? 1 : json_array_size(keys),
                              .done = done,
                              .ctx = ctx};
+    struct history_range asked[HISTORY_GROUPS];
+    if (ranges && history_ranges_read(ranges, asked)) {
+        c->lengths = asked[HISTORY_GROUP_LENGTHS];
+    }
     json_t *user = request_has_access(r, MGMT_MONITORING) ? NULL : json_span(request_user(r));
     json_t *request = json_pack("{s:s, s:[s], s:{s:o, s:o*, s:I, s:o*}}", "verb", "local_history", "args",
                                 history_subject_names[subject], "context", "keys", keys, "ranges", ranges,
@@ -247,10 +307,13 @@ static bool add_vhost_key(void *ctx, struct broker_vhost *v, struct span name)
     return false;
 }
 
-static void answer_samples(void *ctx, json_t *objects, json_t *missing)
+static void answer_samples(void *ctx, json_t *objects, json_t *missing, int64_t settled_ms)
 {
     const struct mgmt_request *r = ctx;
-    const uint64_t complete_ms = json_array_size(missing) == 0 ? node_totals_complete_ms(r->mgmt) : 0;
+    const int64_t now_ms = series_now_ms();
+    const bool is_complete = json_array_size(missing) == 0 && now_ms > settled_ms;
+    const uint64_t complete_ms =
+        is_complete ? min_u64(node_totals_complete_ms(r->mgmt), (uint64_t)(now_ms - settled_ms)) : 0;
     json_t *answer = json_pack("{s:i, s:{s:o, s:I}}", "exit", EXIT_OK, "object", "objects", objects,
                                "complete_ms", (json_int_t)complete_ms);
     mgmt_note_missing(answer, missing);

@@ -35,8 +35,9 @@ enum { HISTORY_NOW, HISTORY_TICK_END, HISTORY_TICK_START, HISTORY_CURRENT_SAMPLE
 // Takes both arrays. `objects` has an entry for each key: null if no node knows the object, or else a JSON
 // object of names (fields.h) and arrays of samples, newest first. A name that it lacks has only zeros. The
 // lengths of a queue are an exception: those that are absent or null equal the current length.
-// `missing` has the names of the running nodes that gave no samples.
-typedef void history_collected_fn(void *ctx, json_t *objects, json_t *missing);
+// `missing` has the names of the running nodes that gave no samples. `settled_ms` is the wall-clock time
+// from which on no node's part was left out for its absence (absences.h).
+typedef void history_collected_fn(void *ctx, json_t *objects, json_t *missing, int64_t settled_ms);
 // Takes `keys` and `ranges`, which may be NULL. `done` is called later, by the request's deadline.
 void history_collect(struct mgmt_request *r, enum history_subject subject, json_t *keys, json_t *ranges,
                      history_collected_fn *done, void *ctx);

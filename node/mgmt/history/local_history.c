@@ -4,6 +4,7 @@
 // The request's context has the "keys" of the objects, and either "ranges" with the asking node's "now", or
 // neither. The answer has one JSON object for each key, or null if this node knows nothing of it. Such an
 // object maps names (fields.h) to arrays of samples, newest first. Arrays of zeros are left out.
+// With ranges, the answer also has this node's "absences" (absences.h), on the asking node's clock.
 #include "node/base/mem.h"
 #include "node/mgmt/client_walk.h"
 #include "node/mgmt/cluster/node_totals.h"
@@ -263,7 +264,9 @@ static void answer_objects(void *ctx)
         mgmt_release(l->request->mgmt, l->objects);
         mgmt_fail(l->request, RC_INVALID, EXIT_DATAERR, "the ranges have too many samples");
     } else {
-        mgmt_object(l->request, json_pack("{s:o}", "objects", l->objects));
+        json_t *absences =
+            l->has_ranges ? node_totals_absences(l->request->mgmt, series_now_ms() - l->skew_ms) : NULL;
+        mgmt_object(l->request, json_pack("{s:o, s:o*}", "objects", l->objects, "absences", absences));
     }
     json_decref(l->by_name);
     free(l);

@@ -68,8 +68,9 @@ static void finish(void *ctx)
     free(t);
 }
 
-static void on_collected(void *ctx, json_t *objects, json_t *missing)
+static void on_collected(void *ctx, json_t *objects, json_t *missing, int64_t settled_ms)
 {
+    (void)settled_ms;
     struct vhost_totals *t = ctx;
     json_decref(missing);
     t->objects = objects;
