@@ -139,6 +139,7 @@ struct link_peer {
 };
 // Valid until the end is closed.
 const struct link_peer *link_end_peer(const struct link_end *end);
+bool link_peer_is_warren(const struct link_peer *peer);  // False for a remote end of AMQP 1.0.
 
 enum link_action {
     LINK_QUEUE_DECLARE,  // An empty name asks for a server-named queue.
@@ -165,6 +166,9 @@ enum link_action {
     // in every message (end/sections.h). That protocol has only this action and the five before it, and any
     // refusal fails its end.
     LINK_ATTACH_TARGET,
+    // For a remote AMQP 0-9-1 end. It takes a message of the queue `name` and gives it back, to learn the
+    // number of `messages`. A stream refuses that, which fails the end with 540.
+    LINK_QUEUE_TRY,
 };
 
 // Spans are copied. Names and keys have at most 255 bytes.

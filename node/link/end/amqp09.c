@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A remote AMQP 0-9-1 end: the handshake, the channels and the requests (amqp09.h).
 #include "node/link/end/amqp09.h"
+#include "node/base/minmax.h"
 #include "node/base/reply_code.h"
 #include "node/base/version.h"
 #include "node/session/standby_port.h"
@@ -220,6 +221,9 @@ static void send_topology(struct buf *out, const struct link_request *r)
     case LINK_EXCHANGE_BIND:
         amqp_send_exchange_bind(out, TOPOLOGY_CHANNEL, &bind);
         break;
+    case LINK_QUEUE_TRY:
+        amqp_send_basic_get(out, TOPOLOGY_CHANNEL, &(struct amqp_basic_get){.queue = r->name});
+        break;
     case LINK_WATCH:
         amqp_send_basic_qos(out, TOPOLOGY_CHANNEL, &(struct amqp_basic_qos){.prefetch_count = 1});
         amqp_send_basic_consume(out, TOPOLOGY_CHANNEL, &(struct amqp_basic_consume){.queue = r->name});
@@ -297,12 +301,14 @@ static void on_reply(struct amqp09_end *a, uint16_t channel, const struct amqp_m
                                        [LINK_CANCEL] = AMQP_BASIC_CANCEL_OK_ID,
                                        [LINK_PING] = AMQP_BASIC_QOS_OK_ID,
                                        [LINK_WATCH] = AMQP_BASIC_CONSUME_OK_ID,
-                                       [LINK_UNWATCH] = AMQP_CHANNEL_CLOSE_OK_ID};
+                                       [LINK_UNWATCH] = AMQP_CHANNEL_CLOSE_OK_ID,
+                                       [LINK_QUEUE_TRY] = AMQP_BASIC_GET_OK_ID};
     const struct link_request *r = end_asked(a->end);
     if (r && r->guard.len > 0 && m->id == AMQP_EXCHANGE_DECLARE_OK_ID) {
         return;
     }
-    if (!r || channel != channel_of(r) || m->id != REPLIES[r->action]) {
+    const uint32_t id = m->id == AMQP_BASIC_GET_EMPTY_ID ? AMQP_BASIC_GET_OK_ID : m->id;
+    if (!r || channel != channel_of(r) || id != REPLIES[r->action]) {
         fail_unexpected(a, m);
         return;
     }
@@ -311,6 +317,11 @@ static void on_reply(struct amqp09_end *a, uint16_t channel, const struct amqp_m
         counts.queue = m->queue_declare_ok.queue;
         counts.messages = m->queue_declare_ok.message_count;
         counts.consumers = m->queue_declare_ok.consumer_count;
+    } else if (m->id == AMQP_BASIC_GET_OK_ID) {
+        counts.messages = min_u32(m->basic_get_ok.message_count, UINT32_MAX - 1) + 1;
+        a->has_tried = true;
+        amqp_send_basic_reject(&a->socket.conn.out, channel,
+                               &(struct amqp_basic_reject){m->basic_get_ok.delivery_tag, .requeue = true});
     } else if (r->action == LINK_WATCH) {
         a->is_watching = true;
     } else if (r->action == LINK_UNWATCH) {
@@ -411,7 +422,8 @@ static bool on_frame(struct amqp09_end *a, const struct amqp_frame *f)
         return amqp09_on_content_header(a, f->payload);
     }
     const bool is_content = f->type == AMQP_FRAME_HEADER || f->type == AMQP_FRAME_BODY;
-    if (f->type == AMQP_FRAME_HEARTBEAT || (is_content && f->channel == TOPOLOGY_CHANNEL && a->is_watching)) {
+    if (f->type == AMQP_FRAME_HEARTBEAT ||
+        (is_content && f->channel == TOPOLOGY_CHANNEL && (a->is_watching || a->has_tried))) {
         return true;
     }
     if (f->type != AMQP_FRAME_METHOD || f->channel > TOPOLOGY_CHANNEL) {

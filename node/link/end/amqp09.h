@@ -24,6 +24,7 @@ struct amqp09_end {
     uint32_t frame_max;
     bool has_topology_channel;
     bool is_watching;  // That channel has the consumer of LINK_WATCH.
+    bool has_tried;    // It has had a message for LINK_QUEUE_TRY, whose content is passed over.
     bool is_blocked, is_flow_off;
     struct buf consumer_tag;
 

@@ -527,6 +527,13 @@ static void end_free(struct link_end *end)
     free(end);
 }
 
+bool link_peer_is_warren(const struct link_peer *peer)
+{
+    struct span information;
+    return peer->is_local || (table_find_string(peer->server_properties, "information", &information) &&
+                              span_starts_with(information, "Warren"));
+}
+
 void end_describe_peer(struct link_end *end, struct span cluster_name, struct span server_properties)
 {
     free((void *)end->peer.cluster_name.ptr);

@@ -115,13 +115,6 @@ static void on_buffer_declared(void *ctx, struct link_end *end, const struct lin
         on_buffer_found);
 }
 
-static bool is_warren(const struct link_peer *peer)
-{
-    struct span information;
-    return peer->is_local || (table_find_string(peer->server_properties, "information", &information) &&
-                              span_starts_with(information, "Warren"));
-}
-
 void buffer_declare(struct exchange_link *x)
 {
     struct forwarder *f = &x->forwarder;
@@ -135,7 +128,7 @@ void buffer_declare(struct exchange_link *x)
     }
     table_put_text(&f->scratch, "x-internal-purpose", "federation");
     table_put_string(&f->scratch, "x-queue-type", f->upstream.queue_type);
-    if (f->upstream.is_type_implied && is_warren(link_end_peer(f->from))) {
+    if (f->upstream.is_type_implied && link_peer_is_warren(link_end_peer(f->from))) {
         table_put_bool(&f->scratch, IMPLIED_TYPE_KEY, true);
     }
     const struct link_request declare = {.action = LINK_QUEUE_DECLARE,

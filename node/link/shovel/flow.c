@@ -404,6 +404,12 @@ static void on_length(void *ctx, struct link_end *end, const struct link_answer 
                          link_end_pressure(s->destination) == LINK_WRITABLE && !ignores_deliveries(s);
     s->empty_checks = is_idle && proves_empty(s, a) ? s->empty_checks + 1 : 0;
     s->forwarded_at_check = s->forwarded;
+    // RabbitMQ counts only the active one of a quorum queue's single active consumers. If the shovel has had
+    // no message, that may be another one, and only a count without its own consumer can tell.
+    if (s->empty_checks >= EMPTY_CHECKS && s->may_hide_consumer && !s->has_read && s->state != SHOVEL_OVER) {
+        shovel_fail(s, "its source has no ready messages, but another consumer may still hold some");
+        return;
+    }
     s->remaining = s->empty_checks >= EMPTY_CHECKS ? 0 : s->remaining;
     shovel_set_timer(s, TIMER_LENGTH, SHOVEL_CHECK_MS);
     shovel_update(s);

@@ -161,6 +161,9 @@ struct shovel {
     struct retry backoff;  // Its pause is 0 while all is well.
     uint32_t empty_checks;
     bool is_resumed;  // `remaining` comes from an earlier attempt.
+    bool is_trying;   // The source is being asked with LINK_QUEUE_TRY.
+    // The source had a consumer before this attempt's, and may count only one of the two.
+    bool may_hide_consumer;
     uint64_t forwarded_at_check;
     uint64_t due_ns[SHOVEL_TIMERS];  // UINT64_MAX: not set.
 

@@ -49,6 +49,11 @@ static bool is_refused(struct shovel *s, const struct link_end *end, const struc
 static void on_failed(void *ctx, struct link_end *end, const struct link_error *why)
 {
     struct shovel *s = ctx;
+    if (end == s->source && s->is_trying && why->code == REPLY_NOT_IMPLEMENTED) {  // It is an empty stream.
+        shovel_move(s, SHOVEL_OVER);
+        link_complete(s->link);
+        return;
+    }
     const bool is_refusal = why->code != 0 && why->code != REPLY_CONNECTION_FORCED;
     if (end == s->destination && is_refusal && s->unconfirmed > 1 && !link_end_peer(end)->is_local) {
         s->singly = number_window_count(&s->tags);
@@ -166,18 +171,52 @@ static void on_checked(void *ctx, struct link_end *end, const struct link_answer
     }
 }
 
+static void fail_to_count(struct shovel *s, const struct link_answer *a)
+{
+    char why[512];
+    snprintf(why, sizeof(why), "the queue's length is not known: %.400s", a->text);
+    fail(s, s->source, link_end_peer(s->source)->uri, why);
+}
+
 static void on_counted(void *ctx, struct link_end *end, const struct link_answer *a)
 {
     struct shovel *s = ctx;
+    (void)end;
     if (a->code != 0) {
-        char why[512];
-        snprintf(why, sizeof(why), "the queue's length is not known: %.400s", a->text);
-        fail(s, end, link_end_peer(end)->uri, why);
+        fail_to_count(s, a);
         return;
     }
-    s->remaining = a->messages;
+    s->remaining = a->messages > s->remaining ? a->messages : s->remaining;
     shovel_save(s);
     on_ready(s);
+}
+
+// A queue with a single active consumer refuses, but only once it has a majority. The count that follows also
+// keeps the shovel's consumer from overtaking the message that was given back.
+static void on_tried(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    struct shovel *s = ctx;
+    (void)end;
+    s->is_trying = false;
+    if (a->code != 0 && a->code != REPLY_RESOURCE_LOCKED) {
+        fail_to_count(s, a);
+        return;
+    }
+    s->remaining = a->code == 0 ? a->messages : s->remaining;
+    shovel_ask_for_counts(s, on_counted);
+}
+
+// A queue that has no majority or answers late reports zeros too. RabbitMQ has no true counts, but it does
+// wait for the queue when it is asked for a message.
+static void check_empty_source(struct shovel *s, const struct link_answer *declared)
+{
+    if (declared->consumers > 0 || link_peer_is_warren(link_end_peer(s->source))) {
+        shovel_ask_for_counts(s, on_counted);
+        return;
+    }
+    s->is_trying = true;
+    link_end_request(s->source, &(struct link_request){.action = LINK_QUEUE_TRY, .name = buf_span(&s->queue)},
+                     on_tried, s);
 }
 
 void shovel_ask_for_counts(struct shovel *s, link_answer_fn *done)
@@ -200,9 +239,12 @@ static void on_declared(void *ctx, struct link_end *end, const struct link_answe
     if (is_refused(s, end, a)) {
         return;
     }
+    if (end == s->source) {
+        s->may_hide_consumer = s->is_resumed && a->consumers > 0 && !link_peer_is_warren(link_end_peer(end));
+    }
     if (end == s->source && s->definition.deletes_after_length && s->remaining < 0) {
         if (a->messages == 0 && !side->exchange) {
-            shovel_ask_for_counts(s, on_counted);  // A queue without a majority reports zero too.
+            check_empty_source(s, a);
             return;
         }
         s->remaining = a->messages;
