@@ -115,6 +115,25 @@ def test_a_diff_shows_old_and_new_values_and_what_only_the_cluster_has(single):
     ({"queues": [queue("there")], "polices": [policy("p", "q", {"expires": 1})]}, "'polices' is no section"),
     ({"queues": [queue("there", argumets={"x-max-length": 1})]}, "'argumets' is no field"),
     ({"policies": [policy("p", "q", {"expires": 1}, apply_to="queues")]}, "'apply_to' is no field"),
+    ({"queues": [queue("there", max_length_bytes=1)]}, "'max_length_bytes' is no field"),
+    ({"exchanges": [{"vhost": "/", "name": "x", "type": "topic", "default_engine": "raft"}]},
+     "'default_engine' is no field"),
+    ({"users": [{"name": "u", "pasword": "secret", "tags": ""}]}, "'pasword' is no field"),
+    ({"vhosts": [{"name": "v", "limit": {"max-queues": 5}}]}, "'limit' is no field"),
+    ({"vhosts": [{"name": "v", "metadata": {"queue_type": "quorum"}}]}, "'queue_type' is no field"),
+    ({"vhosts": [{"name": "v", "metadata.description": "text"}]}, "'metadata.description' is no field"),
+    ({"vhosts": [{"name": "/", "tracing": True}]}, "'tracing' is no field"),
+    ({"permissions": [{"vhost": "/", "user": "guest", "exchange": "x", **EVERYTHING}]},
+     "'exchange' is no field"),
+    ({"topic_permissions": [{"vhost": "/", "user": "guest", "exchange": "amq.topic", **EVERYTHING}]},
+     "'configure' is no field"),
+    ({"global_parameters": [{"name": "g", "value": 1, "vhost": "/"}]}, "'vhost' is no field"),
+    ({"quotas": [{"vhost": "/", "value": {}, "overflow": "block"}]}, "'overflow' is no field"),
+    *(({"parameters": [{"vhost": "/", "component": component, "name": "p", **outer,
+                        "value": {"pattern": "q", "definition": {"expires": 1000}, **inner}}]},
+       f"'{next(iter(outer | inner))}' is no field")
+      for component in ("policy", "operator_policy")
+      for outer, inner in (({"priority": 1}, {}), ({}, {"apply_to": "queues"}), ({}, {"name": "other"}))),
     ({"queues": [queue("q", {"x-max-length": 1}), queue("q", {"x-max-length": 2})]}, "an earlier entry"),
     ({"queues": [queue("fine"), queue("there", {"x-max-length": "ten"})]}, "queue 'there'"),
     ({"queues": [queue("fine"), queue("there", {"x-delayed-retry-type": "never"})]}, "queue 'there'"),
@@ -128,6 +147,46 @@ def test_a_bad_file_is_neither_a_difference_nor_applied(single, content, text):
     for verb in "diff", "apply":
         assert text in run(single, verb, content, code=65).stderr
     assert export(single) == before
+
+
+def test_an_import_passes_over_unknown_fields(single):
+    run(single, "import", {"users": [{"name": "u", "password": "secret", "tags": "", "team": "a"}],
+                           "vhosts": [{"name": "v", "owner": "a", "metadata": {"owner": "a"}}]})
+    assert "v" in [vhost["name"] for vhost in export(single)["vhosts"]]
+    for target in "users/u", "vhosts/v":
+        Api(single).expect(204, "DELETE", target)
+
+
+def test_the_fields_that_exports_have_are_accepted(single):
+    """RabbitMQ 3.13 and 4.0 repeat a vhost's metadata beside it, and Warren names the author of a link."""
+    metadata = {"description": "text", "tags": ["a"], "default_queue_type": "quorum"}
+    Api(single).put(path("parameters", "federation-upstream", "/", "u"), {"value": {"uri": "amqp://"}})
+    assert "defined_by" in export(single)["parameters"][0]
+    assert diff(single, export(single)) == []
+    for version in "3.13.7", "4.0.5":
+        vhost = {"name": version, "limits": [], "metadata": metadata, **metadata}
+        run(single, "apply", {"rabbit_version": version, "vhosts": [vhost]})
+        Api(single).expect(204, "DELETE", path("vhosts", version))
+    for name, words in ("4.3", []), ("4.3-links", []), ("4.3-vhost", ["-p", "/"]):
+        assert diff(single, (SAMPLES / f"rabbitmq-{name}.json").read_bytes(), *words)
+
+
+@pytest.mark.parametrize("verb", ["import", "apply"])
+def test_the_lists_of_pairs_that_rabbitmqctl_exports_are_objects(single, verb):
+    """This is from `rabbitmqctl export_definitions` of 3.13.7. That of 4.2.5 has such limits too."""
+    policy_value = {"apply-to": "all", "definition": [["max-length", 5]], "pattern": "q", "priority": 0}
+    file = {"rabbit_version": "3.13.7", "vhosts": [{"name": "v", "limits": [["max-queues", 5]]}],
+            "parameters": [
+                {"component": "vhost-limits", "name": "limits", "value": {"max-queues": 5}, "vhost": "v"},
+                {"component": "operator_policy", "name": "o", "value": policy_value, "vhost": "v"}]}
+    run(single, verb, file)
+    written = export(single, "-p", "v")
+    assert written["limits"] == {"max-queues": 5}
+    assert written["parameters"][1]["value"]["definition"] == {"max-length": 5}
+    assert [row for row in diff(single, file) if row["action"] != "extra"] == []
+    for limits in [["max-queues"]], [["max-queues", 5], 5], [["max-queues", 5], ["max-queues", 6]]:
+        run(single, verb, {"vhosts": [{"name": "v", "limits": limits}]}, code=65)
+    Api(single).expect(204, "DELETE", "vhosts/v")
 
 
 def test_a_file_without_entries_prunes_the_vhost_that_is_named(single):

@@ -4,6 +4,7 @@
 // is not compared, because an import leaves it as it is.
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "node/base/base64.h"
+#include "node/mgmt/definitions/implied_parameters.h"
 #include "node/mgmt/definitions/old_entries.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/parse.h"
@@ -363,23 +364,51 @@ static bool is_listed(const char *const *list, const char *name)
     return *list != NULL;
 }
 
-const char *definitions_unknown_field(enum definitions_section s, json_t *entry)
+#define POLICY_FIELDS "pattern definition priority apply-to"
+#define VHOST_METADATA "description tags default_queue_type protected_from_deletion compatibility"
+
+// What exports and imports have besides `fields`. See entry_bytes.c for the names that end in base64.
+static const char *const further_fields[SECTIONS] = {
+    [SECTION_USERS] = "password hashing_algorithm administrator",
+    [SECTION_VHOSTS] = "metadata " VHOST_METADATA,
+    [SECTION_EXCHANGES] = "name_is_base64 " ENTRY_EXACT_ARGUMENTS,
+    [SECTION_GLOBAL_PARAMETERS] = IMPLIED_PARAMETER_MARK,
+    [SECTION_PARAMETERS] = ENTRY_AUTHOR " " ENTRY_AUTHOR_IS_EXTERNAL " " ENTRY_IS_COPIED,
+    [SECTION_QUEUES] =
+        "name_is_base64 " ENTRY_EXACT_ARGUMENTS " " ENTRY_PREVIOUS_ARGUMENTS " " ENTRY_DEFAULT_ENGINE,
+    [SECTION_BINDINGS] =
+        "properties_key source_is_base64 destination_is_base64 routing_key_is_base64 " ENTRY_EXACT_ARGUMENTS,
+};
+
+static bool is_field(enum definitions_section s, const char *name)
 {
-    if (s != SECTION_EXCHANGES && s != SECTION_POLICIES && s != SECTION_QUEUES && s != SECTION_BINDINGS) {
-        return NULL;
-    }
-    const char *name;
-    json_t *value;
-    json_object_foreach(entry, name, value)
-    {
-        const char *suffix = strrchr(name, '_');
-        const bool holds_bytes = suffix && mgmt_has_word("_base64 _bytes", suffix);  // See entry_bytes.c.
-        if (!is_listed(fields[s].identity, name) && !is_listed(fields[s].values, name) && !holds_bytes &&
-            !mgmt_has_word(ENTRY_DEFAULT_ENGINE " properties_key", name)) {
-            return name;
+    return !strchr(name, '.') && (is_listed(fields[s].identity, name) || is_listed(fields[s].values, name) ||
+                                  (further_fields[s] && mgmt_has_word(further_fields[s], name)));
+}
+
+static const char *key_outside(json_t *object, const char *words)
+{
+    for (void *it = json_object_iter(object); it; it = json_object_iter_next(object, it)) {
+        if (!mgmt_has_word(words, json_object_iter_key(it))) {
+            return json_object_iter_key(it);
         }
     }
     return NULL;
+}
+
+const char *definitions_unknown_field(enum definitions_section s, json_t *entry)
+{
+    for (void *it = json_object_iter(entry); it; it = json_object_iter_next(entry, it)) {
+        if (!is_field(s, json_object_iter_key(it))) {
+            return json_object_iter_key(it);
+        }
+    }
+    // In any other nested object, an import either keeps an unknown key or refuses it.
+    bool is_operator;
+    if (entry_names_policy(text_at(entry, "component"), &is_operator)) {
+        return key_outside(json_object_get(entry, "value"), POLICY_FIELDS);
+    }
+    return key_outside(json_object_get(entry, "metadata"), VHOST_METADATA);
 }
 
 json_t *definitions_index(enum definitions_section section, json_t *entries)

@@ -13,7 +13,7 @@ json_t *definitions_changes(enum definitions_section section, json_t *wanted, js
 // These give an object with the fields that identify an entry, or with those that are compared.
 json_t *definitions_names(enum definitions_section section, json_t *entry);
 json_t *definitions_values(enum definitions_section section, json_t *entry);
-// Returns the name of a field that an exchange, a policy, a queue or a binding does not have, or NULL.
+// Returns the name of a field that the entries of this section do not have, or NULL.
 const char *definitions_unknown_field(enum definitions_section section, json_t *entry);
 // Gives an object with the entries of a section by their identity, in which definitions_find looks one up.
 json_t *definitions_index(enum definitions_section section, json_t *entries);

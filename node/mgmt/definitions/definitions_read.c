@@ -119,6 +119,24 @@ static bool has_hash_of_wrong_length(json_t *user)
     return is_wrong;
 }
 
+// Older releases of rabbitmqctl export some objects as lists of pairs. Any other list is left to the entry's
+// check.
+static void pairs_to_object(json_t *owner, const char *key)
+{
+    json_t *pairs = json_object_get(owner, key), *object = json_object();
+    for (size_t i = 0; i < json_array_size(pairs); i++) {
+        const char *name;
+        json_t *value;
+        if (json_unpack(json_array_get(pairs, i), "[s, o!]", &name, &value) == 0) {
+            json_object_set(object, name, value);
+        }
+    }
+    if (json_array_size(pairs) > 0 && json_object_size(object) == json_array_size(pairs)) {
+        json_object_set(owner, key, object);
+    }
+    json_decref(object);
+}
+
 // Returns a warning or NULL, and sets `is_skipped` if the entry is to be left out.
 static const char *upgrade(enum definitions_section section, json_t *entry, bool *is_skipped)
 {
@@ -131,7 +149,13 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
                    "until it is given a password";
         }
         return NULL;
+    case SECTION_VHOSTS:
+        pairs_to_object(entry, "limits");
+        return NULL;
     case SECTION_PARAMETERS:
+        if (strcmp(component, "operator_policy") == 0) {
+            pairs_to_object(json_object_get(entry, "value"), "definition");
+        }
         if (strcmp(component, "federation-upstream") == 0 &&
             json_object_del(json_object_get(entry, "value"), "ha-policy") == 0) {
             return "its ha-policy was removed; use queue-type, or a policy with ha-mode, to replicate its "

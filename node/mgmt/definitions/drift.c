@@ -121,13 +121,6 @@ static bool index_section(struct search *search, enum definitions_section s)
         if (json_is_null(entry)) {
             continue;
         }
-        // What a misspelt field holds would pass every diff, and never take effect.
-        const char *unknown = definitions_unknown_field(s, entry);
-        if (unknown) {
-            definitions_describe(s, i, entry, &search->in->why);
-            buf_printf(&search->in->why, "'%s' is no field of it", escape_name(span_str(unknown)).text);
-            return false;
-        }
         json_object_set(search->vhosts, text_at(entry, s == SECTION_VHOSTS ? "name" : "vhost"), json_true());
         char *identity = definitions_identity(s, entry);
         json_t *earlier = json_object_get(search->declared[s], identity);
@@ -247,13 +240,31 @@ static bool check_section_names(struct definitions_input *in)
     return true;
 }
 
+// What a misspelt field holds would pass every diff, and never take effect.
+static bool check_field_names(struct definitions_input *in)
+{
+    for (enum definitions_section s = 0; s < SECTIONS; s++) {
+        json_t *entries = section_of(in->document, s);
+        for (size_t i = 0; i < json_array_size(entries); i++) {
+            json_t *entry = json_array_get(entries, i);
+            const char *unknown = definitions_unknown_field(s, entry);
+            if (unknown) {
+                definitions_describe(s, i, entry, &in->why);
+                buf_printf(&in->why, "'%s' is no field of it", escape_name(span_str(unknown)).text);
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
 static bool read_file(struct search *search)
 {
     if (json_object_size(search->in->given) == 0) {
         buf_printf(&search->in->why, "the file has no section of definitions, such as 'queues'");
         return false;
     }
-    if (!check_section_names(search->in)) {
+    if (!check_section_names(search->in) || !check_field_names(search->in)) {
         return false;
     }
     move_policy_parameters(search->in->document);

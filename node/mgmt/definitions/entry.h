@@ -127,6 +127,10 @@ MUST_USE bool entry_read_binding(json_t *entry, struct broker_bind *d, struct bu
 #define ENTRY_PREVIOUS_ARGUMENTS "previous_arguments_base64"
 // The engine of a queue that warren.default_engine has replicated (node/broker/queue_defaults.h).
 #define ENTRY_DEFAULT_ENGINE "default_engine"
+// Of the parameter of a link: who has defined it, and where.
+#define ENTRY_AUTHOR "defined_by"
+#define ENTRY_AUTHOR_IS_EXTERNAL "defined_by_external_user"
+#define ENTRY_IS_COPIED "defined_in_another_cluster"
 
 // Sets a name or a routing key. One that is not UTF-8 is in base64, and the field KEY_is_base64 says so.
 void entry_set_name(json_t *entry, const char *key, struct span name);

@@ -9,20 +9,16 @@
 // The record of every link has a copy of the value.
 enum { VALUE_BYTES_MAX = 32 << 10 };
 
-#define AUTHOR "defined_by"
-#define AUTHOR_IS_EXTERNAL "defined_by_external_user"
-#define IS_COPIED "defined_in_another_cluster"
-
 void entry_set_author(json_t *entry, const struct broker_parameter *p)
 {
     if (p->author[0] != '\0') {
-        json_object_set_new(entry, AUTHOR, json_text(p->author));
+        json_object_set_new(entry, ENTRY_AUTHOR, json_text(p->author));
     }
     if (p->is_author_external) {
-        json_object_set_new(entry, AUTHOR_IS_EXTERNAL, json_true());
+        json_object_set_new(entry, ENTRY_AUTHOR_IS_EXTERNAL, json_true());
     }
     if (p->is_copied) {
-        json_object_set_new(entry, IS_COPIED, json_true());
+        json_object_set_new(entry, ENTRY_IS_COPIED, json_true());
     }
 }
 
@@ -65,9 +61,9 @@ static bool read_author(struct entry_put *put, json_t *entry, struct broker_para
 {
     p->author = "";
     if (!put->request) {
-        return entry_text(entry, AUTHOR, &p->author, &put->why) &&
-               entry_flag(entry, AUTHOR_IS_EXTERNAL, &p->is_author_external, &put->why) &&
-               entry_flag(entry, IS_COPIED, &p->is_copied, &put->why);
+        return entry_text(entry, ENTRY_AUTHOR, &p->author, &put->why) &&
+               entry_flag(entry, ENTRY_AUTHOR_IS_EXTERNAL, &p->is_author_external, &put->why) &&
+               entry_flag(entry, ENTRY_IS_COPIED, &p->is_copied, &put->why);
     }
     const struct principal *user = request_principal(put->request);
     if (user && !(user->grants && request_has_access(put->request, MGMT_ADMINISTRATOR))) {

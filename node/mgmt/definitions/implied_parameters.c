@@ -6,7 +6,7 @@
 #include "node/config/config.h"
 #include "node/mgmt/fields.h"
 
-static const char section[] = "global_parameters", mark[] = "is_implied";
+static const char section[] = "global_parameters", mark[] = IMPLIED_PARAMETER_MARK;
 
 bool implied_parameters_add(json_t *document, const char *name, const char *value)
 {

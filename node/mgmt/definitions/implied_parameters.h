@@ -4,6 +4,8 @@
 #pragma once
 #include "node/mgmt/definitions/definitions.h"
 
+#define IMPLIED_PARAMETER_MARK "is_implied"
+
 struct node_config;
 
 // Any thread. Returns false if the document has that parameter already.
