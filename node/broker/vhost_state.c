@@ -105,6 +105,15 @@ uint64_t broker_vhost_role_epoch(const struct broker_vhost *v)
     return v && v->record && v->record->state ? v->record->state->role_epoch : 0;
 }
 
+uint64_t broker_vhost_role_version(const struct broker_vhost *v)
+{
+    if (broker_vhost_role_epoch(v) == 0) {
+        return 0;
+    }
+    const struct meta_path path = path_vhost(span_str(v->name));
+    return record_version(v->broker, &path);
+}
+
 const char *broker_vhost_why_unchangeable(const struct broker_vhost *v)
 {
     if (broker_vhost_status(v).state == VHOST_STANDBY) {

@@ -53,6 +53,8 @@ bool broker_vhost_awaits_standby(const struct broker_vhost *v);
 enum queue_role broker_vhost_queue_role(const struct broker_vhost *v);
 uint64_t
 broker_vhost_role_epoch(const struct broker_vhost *v);  // The epoch at which that last changed, or 0.
+// Records that were written before that change have a lower version than this. It is 0 if there was none.
+uint64_t broker_vhost_role_version(const struct broker_vhost *v);
 // Whether its contents must stay as they are: no operator changes them, no will is sent, and nothing expires.
 bool broker_vhost_is_passive(const struct broker_vhost *v);
 const char *broker_vhost_why_unchangeable(const struct broker_vhost *v);  // NULL unless it is passive.

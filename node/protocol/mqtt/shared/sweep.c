@@ -4,9 +4,11 @@
 // about each one without a stored member to shared.c.
 //
 // A queue has had a member if it has a record of joins, which precedes its binding. Any other may be waiting
-// for its members, as during a restore, and is left alone.
+// for its members, as during a restore, and is left alone. So is one whose record is older than a handover to
+// a standby, which has ended the clean sessions without their members leaving.
 #include "node/base/feature.h"
 #include "node/base/slice.h"
+#include "node/broker/vhost_state.h"
 #include "node/broker/walk.h"
 #include "node/protocol/mqtt/client.h"
 
@@ -34,7 +36,8 @@ static void look_at_queue(void *ctx, const struct broker_queue *q)
     }
     const struct span vhost = span_str(broker_vhost_info(s->sweep.vhost)->name), filter = span_str(name.text);
     const struct mqtt_key key = mqtt_key_for(vhost, filter);
-    const bool has_had_member = mqtt_store_find(s, vhost, MQTT_JOINS, &key) != NULL;
+    const struct mqtt_record *joins = mqtt_store_find(s, vhost, MQTT_JOINS, &key);
+    const bool has_had_member = joins && joins->version > broker_vhost_role_version(s->sweep.vhost);
     const bool has_member = mqtt_store_has_member(s, vhost, q->name);
     if (has_had_member && !has_member) {
         mqtt_shared_queue_abandon(s, vhost, filter);

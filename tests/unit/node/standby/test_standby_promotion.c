@@ -295,6 +295,36 @@ START_TEST(an_mqtt_client_resumes)
 }
 END_TEST
 
+// The handover ends the clean sessions, but their members have not left and may take a while to return.
+START_TEST(a_shared_queue_waits_for_its_members_when_the_primary_opens_again)
+{
+    begin_with(_i);
+    const struct login member = {.node = PRIMARY, .id = "member"};
+    mqtt_open_subscriber(member, "$share/g/jobs", 1);
+    mqtt_publish(mqtt_open((struct login){.node = PRIMARY, .id = "sender"}), "jobs", "waiting", false);
+    follow();
+    RUN(STANDBY, "promote_standby");
+    world_cut_sites(fixture.world, true);
+    RUN(PRIMARY, "reopen_vhost", "/", "--force");
+    wait_ms(150000);
+    ck_assert_int_eq(figure(STANDBY, "mqtt-shared-g/jobs", "messages"), 1);
+    ck_assert_int_eq(figure(PRIMARY, "mqtt-shared-g/jobs", "messages"), 1);
+
+    // Once a member has joined again, the sweep applies. The other consumer prevents an earlier deletion.
+    struct peer *p = mqtt_open_subscriber(member, "$share/g/jobs", 1);
+    AWAIT(strcmp(mqtt_payloads(p), "waiting ") == 0);
+    const struct plain_client *other = hold(PRIMARY, "mqtt-shared-g/jobs", 0);
+    peer_close(p);
+    AWAIT(plain_count(other) == 1);
+    wait_ms(1000);
+    inject(WORLD_KILL, PRIMARY, 1000);
+    wait_ms(150000);
+    RUN(PRIMARY, "list_queues", "name", "messages");
+    ck_assert_ptr_null(value_for("mqtt-shared-g/jobs"));
+    sites_end();
+}
+END_TEST
+
 // The upstream is another vhost of the standby's cluster, so it outlives the primary.
 START_TEST(a_federation_link_resumes_with_its_buffer)
 {
@@ -335,6 +365,7 @@ int main(void)
     tcase_add_test(t, ids_and_pauses_outlast_the_promotion);
     tcase_add_test(t, a_copy_is_not_deleted_as_unused);
     tcase_add_test(t, an_mqtt_client_resumes);
+    tcase_add_loop_test(t, a_shared_queue_waits_for_its_members_when_the_primary_opens_again, 0, 2);
     tcase_add_test(t, a_federation_link_resumes_with_its_buffer);
     return suite_run("promotion of a standby", t);
 }
