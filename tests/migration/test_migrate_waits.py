@@ -41,10 +41,6 @@ def s(other, warren):
         yield switch
 
 
-def is_version_3(broker):
-    return getattr(broker, "version", "").startswith("3")
-
-
 def fill(s, broker, protocol, count, size=0):
     bodies = [str(number).ljust(size).encode() for number in range(count)]
     s.fill(broker, "q", "classic", [body.decode() for body in bodies] if protocol == "amqp" else [])
@@ -117,12 +113,7 @@ def test_connections_outlast_a_slow_answer_to_another_request(s, other, warren, 
         assert channel.queue_declare("q", passive=True).method.message_count == 3
 
 
-@pytest.mark.parametrize("way, protocol", [
-    ("--to", "amqp10"), *(pytest.param(*case, marks=pytest.mark.long)
-                          for case in [("--to", "amqp"), ("--from", "amqp10"), ("--from", "amqp")])])
-def test_a_slow_link_outlasts_the_heartbeats_and_the_time_limit(s, other, warren, way, protocol):
-    if protocol == "amqp10" and is_version_3(other):
-        pytest.skip("RabbitMQ 3 is spoken to in AMQP 0-9-1 only")
+def move_over_a_slow_link(s, other, warren, way, protocol):
     old, new = (other, warren) if way == "--from" else (warren, other)
     if way == "--to":
         s.run("--from", "--cutover")
@@ -130,6 +121,19 @@ def test_a_slow_link_outlasts_the_heartbeats_and_the_time_limit(s, other, warren
     with slow_link(other.port("n1")) as port:
         s.run(way, "--cutover", "-t", "4", "--amqp", f"amqp://127.0.0.1:{port}")
     assert s.numbers(new, "q") == list(range(60))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("way", ["--to", "--from"])
+def test_a_slow_link_outlasts_the_heartbeats_and_the_time_limit(s, other, warren, way):
+    move_over_a_slow_link(s, other, warren, way, "amqp")
+
+
+# RabbitMQ 3 is spoken to in AMQP 0-9-1 only.
+@pytest.mark.parametrize("other", [OTHER_BROKERS[0], OTHER_BROKERS[2]], indirect=True)
+@pytest.mark.parametrize("way", ["--to", pytest.param("--from", marks=pytest.mark.long)])
+def test_a_slow_link_outlasts_them_in_amqp_1_0_too(s, other, warren, way):
+    move_over_a_slow_link(s, other, warren, way, "amqp10")
 
 
 @pytest.mark.parametrize("protocol", ["amqp", pytest.param("amqp10", marks=pytest.mark.long)])
