@@ -65,11 +65,14 @@ def outlast_heartbeats(s):
 
 
 def set_alarm(broker, is_on):
+    """Also waits for RabbitMQ's statistics, which are some seconds old, since a cutover goes by them.
+
+    If they had not shown the alarm yet, they could still do so after it has ended.
+    """
     words = ["set_vm_memory_high_watermark", "0.0000001" if is_on else "0.6"]
     broker.rabbitmqctl(*words) if isinstance(broker, RabbitMQ) else broker.ctl("n1", *words)
     wait_until(lambda: (Api(broker).request("GET", "health/checks/alarms").status == 503) == is_on)
-    if not is_on:  # The next cutover goes by the statistics.
-        wait_until(lambda: not any(node.get("mem_alarm") for node in Api(broker).get("nodes")))
+    wait_until(lambda: any(node.get("mem_alarm") for node in Api(broker).get("nodes")) == is_on)
 
 
 @contextlib.contextmanager
