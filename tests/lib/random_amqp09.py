@@ -1,7 +1,7 @@
 """Random programs of AMQP 0-9-1 (random_programs.py). Each queue has two channels that take from it."""
 from types import SimpleNamespace
 
-from random_programs import EXCHANGES, KEYS, PATTERNS, QUEUES, Player, random_queue, some
+from random_programs import EXCHANGES, KEYS, PATTERNS, QUEUES, Player, properties_of, random_queue, some
 
 PUBLISHER = 1
 
@@ -42,6 +42,8 @@ class Amqp09(Player):
         channel, events = self.channels.get(frame.channel), self.seen[f"channel {frame.channel}"]
         if frame.name in ("basic.deliver", "basic.get-ok"):
             events.append((frame.delivery_tag, *self.describe(channel.queue, frame)))
+            delivery = self.orders[channel.queue].deliver(frame.body, properties_of(frame).get("priority"))
+            channel.deliveries[frame.delivery_tag] = delivery, frame.values.get("consumer_tag")
             if not channel.no_ack[frame.name]:
                 channel.held.append(frame.delivery_tag)
         elif frame.name == "connection.close":
@@ -51,6 +53,7 @@ class Amqp09(Player):
         if frame.name in ("basic.cancel", "basic.cancel-ok"):
             channel.is_consuming = False
         if frame.name == "channel.close":
+            self.note_close(channel)
             self.connection.send(frame.channel, "channel.close-ok")
         if frame.name in ("channel.close", "channel.close-ok"):
             del self.channels[frame.channel]
@@ -73,7 +76,8 @@ class Amqp09(Player):
         number = 2 + 2 * QUEUES.index(queue) + slot
         if number not in self.channels:
             self.channels[number] = SimpleNamespace(number=number, queue=queue, held=[], no_ack={},
-                                                    is_consuming=False, uncommitted=None)
+                                                    is_consuming=False, uncommitted=None, deliveries={},
+                                                    requeues=[])
             self.call(number, "channel.open")
         return self.channels[number]
 
@@ -119,11 +123,21 @@ class Amqp09(Player):
         channel.no_ack["basic.get-ok"] = no_ack
         self.call(channel.number, "basic.get", queue=self.name(queue), no_ack=no_ack)
 
+    def only_warren_refuses(self, queue, exclusive):
+        """RabbitMQ's quorum queues ignore a consumer's flag `exclusive` (differences.md)."""
+        settings = self.queues.get(queue, {})
+        if settings.get("kind") != "quorum":
+            return False
+        if exclusive and settings.get("single_active_consumer"):
+            return True
+        return any(exclusive or other.is_exclusive for other in self.channels.values()
+                   if other.queue == queue and other.is_consuming)
+
     def consume(self, queue="a", slot=0, prefetch=0, no_ack=False, exclusive=False, priority=0):
         channel = self.channel(queue, slot)
-        if not channel.is_consuming:
+        if not channel.is_consuming and not self.only_warren_refuses(queue, exclusive):
             channel.is_consuming, channel.no_ack["basic.deliver"] = True, no_ack
-            channel.tag = self.next_body()
+            channel.tag, channel.is_exclusive = self.next_body(), exclusive
             self.call(channel.number, "basic.qos", prefetch_count=prefetch)
             self.call(channel.number, "basic.consume", queue=self.name(queue), consumer_tag=channel.tag,
                       no_ack=no_ack, exclusive=exclusive,
@@ -132,6 +146,7 @@ class Amqp09(Player):
     def cancel(self, queue="a", slot=0):
         channel = self.channel(queue, slot)
         if channel.is_consuming:
+            self.orders[queue].end()
             self.call(channel.number, "basic.cancel", consumer_tag=channel.tag)
 
     def settle(self, how="ack", which=0, requeue=False, multiple=False):
@@ -144,15 +159,36 @@ class Amqp09(Player):
         tags = [t for t in channel.held if t == tag or (t < tag and fields.get("multiple"))]
         if fields.get("requeue"):
             self.before_requeue(channel.queue)
+            if channel.uncommitted is None:
+                self.note_requeues(channel, tags)
+            else:
+                channel.requeues += tags
         channel.held = [t for t in channel.held if t not in tags]
         if channel.uncommitted is not None:
             channel.uncommitted += tags
         self.connection.send(channel.number, f"basic.{how}", delivery_tag=tag, **fields)
         self.call(channel.number, "channel.flow", active=True)
 
+    def note_requeues(self, channel, tags):
+        order, running = self.orders[channel.queue], channel.tag if channel.is_consuming else None
+        for delivery, consumer in (channel.deliveries[tag] for tag in tags):
+            if consumer in (None, running):
+                order.requeue([delivery])
+            elif not order.requeues_to_back:
+                order.end([delivery])
+
+    def note_close(self, channel):
+        if channel.deliveries or channel.is_consuming:
+            tags = sorted(channel.held + (channel.uncommitted or []))
+            self.orders[channel.queue].end([channel.deliveries[tag][0] for tag in tags])
+
     def give_back(self, channel, method, **fields):
         if channel.held or channel.uncommitted:
             self.before_requeue(channel.queue)
+        if method == "basic.recover":
+            self.note_requeues(channel, channel.held)
+        else:
+            self.note_close(channel)
         channel.held = []
         self.call(channel.number, method, **fields)
 
@@ -171,7 +207,9 @@ class Amqp09(Player):
         for channel in [c for c in self.channels.values() if c.uncommitted][:1]:
             if how == "rollback":
                 channel.held = sorted(channel.held + channel.uncommitted)
-            channel.uncommitted = []
+            else:
+                self.note_requeues(channel, channel.requeues)
+            channel.uncommitted, channel.requeues = [], []
             self.call(channel.number, f"tx.{how}")
 
     def close(self):

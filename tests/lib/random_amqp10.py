@@ -3,9 +3,10 @@ from types import SimpleNamespace
 
 import amqp10
 from amqp10_client import Client, decode, described, uint
-from random_programs import QUEUES, Listed, Player, random_queue, some
+from random_programs import QUEUES, Player, random_queue, some
+from return_order import Listed
 
-HEADER, ANNOTATIONS = 0x70, 0x72
+HEADER, ANNOTATIONS, DATA = 0x70, 0x72, 0x75
 HEADER_DEFAULTS = (False, 4, None, False, 0)
 
 
@@ -63,8 +64,10 @@ class Amqp10(Player):
         if name == "transfer":
             link = self.by_peer_handle[fields[0]]
             link.count += 1
-            link.held += [] if fields[4] else [fields[1]]
-            self.seen[link.name].append(self.describe_message(link.queue, payload))
+            sections, header, notes = self.describe_message(link.queue, payload)
+            delivery = self.orders[link.queue].deliver(sections[DATA], header[1])
+            link.held |= {} if fields[4] else {fields[1]: delivery}
+            self.seen[link.name].append((sections, header, notes))
         elif name == "disposition":
             self.seen["outcomes"].append(fields[4].name)
 
@@ -86,7 +89,7 @@ class Amqp10(Player):
             self.client.next_handle += 1
             handle, address = self.client.next_handle, f"/queues/{self.name(queue)}"
             link = SimpleNamespace(name=f"link {handle} of {queue}", handle=handle, queue=queue,
-                                   count=0, held=[])
+                                   count=0, held={})
             ends = (None, address) if slot is None else (address, None)
             properties = {("symbol", "rabbitmq:priority"): ("int", self.priority(queue, slot or 0))}
             self.client.send("attach", link.name, uint(handle), slot is not None, ("ubyte", int(settled)),
@@ -122,7 +125,8 @@ class Amqp10(Player):
             link, delivery = held[which % len(held)]
             if outcome == "released" or (outcome == "modified" and not undeliverable):
                 self.before_requeue(link.queue)
-            link.held.remove(delivery)
+                self.orders[link.queue].requeue([link.held[delivery]])
+            del link.held[delivery]
             fields = (failed, undeliverable, note and {("symbol", "x-note"): note})
             self.client.settle(SimpleNamespace(id=delivery), outcome,
                                *(fields if outcome == "modified" else ()))
@@ -134,6 +138,7 @@ class Amqp10(Player):
                 raise Listed("RabbitMQ counts a failed delivery")
             if link.held:
                 self.before_requeue(queue)
+            self.orders[queue].end(link.held.values())
             self.client.send("detach", uint(link.handle), True)
             self.until("detach")
 

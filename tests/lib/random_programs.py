@@ -12,6 +12,7 @@ from contextlib import ExitStack, closing
 import pika.spec
 
 from amqp_raw import Broker
+from return_order import Listed, ReturnOrder
 
 QUEUES = "abc"
 EXCHANGES = ("direct", "topic", "fanout", "headers")
@@ -22,10 +23,6 @@ Pace = namedtuple("Pace", "quiet_s patience_s")
 QUICK, CAREFUL = Pace(0, 0.5), Pace(0.05, 3)
 Difference = namedtuple("Difference", "steps seen")
 marks = itertools.count(int(time.time() * 1000))
-
-
-class Listed(Exception):
-    """The program has reached a case that the manual lists as a difference, and ends there."""
 
 
 def some(rng, chance, **choices):
@@ -65,6 +62,7 @@ class Player:
         self.broker.coder.show = repr  # Nobody reads the transcript, and tidying it is slow.
         self.admin = self.login()
         self.seen, self.queues, self.published = defaultdict(list), {}, 0
+        self.orders = defaultdict(lambda: ReturnOrder({"kind": "classic"}, profile))
 
     def login(self):
         connection = self.broker.login(vhost=self.site.vhost, capabilities={"consumer_cancel_notify": True})
@@ -96,18 +94,21 @@ class Player:
         if dead_letters:
             arguments |= {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": self.name(dead_letters)}
         answer = self.record("queue.declare", queue=self.name(queue), durable=True, arguments=arguments)
-        if answer.name == "queue.declare-ok":
-            self.queues.setdefault(queue, {"kind": kind, "dead_letters": dead_letters} | more)
+        if answer.name == "queue.declare-ok" and queue not in self.queues:
+            self.queues[queue] = {"kind": kind, "dead_letters": dead_letters} | more
+            self.orders[queue] = ReturnOrder(self.queues[queue], self.profile)
 
     def purge(self, queue="a"):
         answer = self.record("queue.purge", queue=self.name(queue))
         self.seen["purged"].append(answer.values.get("message_count"))
+        self.orders[queue].purge()
 
     def drain(self, queue="a"):
         while queue in self.queues and not self.queues[queue].get("single_active_consumer"):
             frame = self.ask("basic.get", queue=self.name(queue), no_ack=True)
             if frame.name != "basic.get-ok":
                 return
+            self.orders[queue].deliver(frame.body, properties_of(frame).get("priority"))
             self.seen[f"left in {queue}"].append(self.describe(queue, frame))
 
     def describe(self, queue, frame):

@@ -36,6 +36,7 @@ class Stomp(Player):
         if slot not in self.clients:
             client = Client(self.site.broker.port("n1", "stomp")).connect(host=self.site.vhost)
             client.modes, client.held = {}, {}  # Both by the subscription's id.
+            client.deliveries = {}  # By the header `ack`.
             self.clients[slot] = client
         return self.clients[slot]
 
@@ -54,7 +55,9 @@ class Stomp(Player):
                 del headers["message-id"]
                 if self.flags_by_chance(source):
                     del headers["redelivered"]
+                delivery = self.orders[source].deliver(body, int(headers.get("priority", 4)))
                 if "ack" in headers:
+                    client.deliveries[headers["ack"]] = delivery
                     client.held[source].append(headers.pop("ack"))
                 self.seen[f"{source} on {slot}"].append((body, self.comparable(source, headers)))
 
@@ -89,16 +92,20 @@ class Stomp(Player):
             source, at = held[which % len(held)]
             if client.modes[source] == "client" and len(client.held[source]) < len(held):
                 return  # In RabbitMQ it would cover the other subscriptions too (stomp.md).
+            covered = slice(0 if client.modes[source] == "client" else at, at + 1)
             if command == "NACK" and requeue != "false":
                 self.before_requeue(source)
+                if end != "ABORT":
+                    self.orders[source].requeue([client.deliveries[i] for i in client.held[source][covered]])
             self.call(client, end, command, id=client.held[source][at], requeue=requeue)
             if end != "ABORT":
-                del client.held[source][0 if client.modes[source] == "client" else at:at + 1]
+                del client.held[source][covered]
 
     def unsubscribe(self, slot=0):
         """It chooses a subscription without messages, because only Warren would return them (stomp.md)."""
         client = self.client(slot)
         for source in [source for source, ids in client.held.items() if not ids][:1]:
+            self.orders[source].end()
             client.call("UNSUBSCRIBE", id=source)
             del client.modes[source], client.held[source]
 
@@ -106,6 +113,7 @@ class Stomp(Player):
         for source, ids in self.client(slot).held.items():
             if ids:
                 self.before_requeue(source)
+            self.orders[source].end([self.client(slot).deliveries[i] for i in ids])
         with self.clients.pop(slot) as client:
             client.call("DISCONNECT")
 
