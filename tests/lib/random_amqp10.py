@@ -64,6 +64,7 @@ class Amqp10(Player):
         if name == "transfer":
             link = self.by_peer_handle[fields[0]]
             link.count += 1
+            link.credit -= 1
             sections, header, notes = self.describe_message(link.queue, payload)
             delivery = self.orders[link.queue].deliver(sections[DATA], header[1])
             link.held |= {} if fields[4] else {fields[1]: delivery}
@@ -89,7 +90,7 @@ class Amqp10(Player):
             self.client.next_handle += 1
             handle, address = self.client.next_handle, f"/queues/{self.name(queue)}"
             link = SimpleNamespace(name=f"link {handle} of {queue}", handle=handle, queue=queue,
-                                   count=0, held={})
+                                   count=0, held={}, credit=0, has_lost_turn=False)
             ends = (None, address) if slot is None else (address, None)
             properties = {("symbol", "rabbitmq:priority"): ("int", self.priority(queue, slot or 0))}
             self.client.send("attach", link.name, uint(handle), slot is not None, ("ubyte", int(settled)),
@@ -111,13 +112,26 @@ class Amqp10(Player):
             self.client.transfer(self.link(queue, None).handle, message)
             self.until("disposition")
 
+    def note_credit(self, link, credit, drain):
+        """Only in Warren does a receiver lose its turn by lowering or draining its credit (amqp10.md)."""
+        link.has_lost_turn |= drain or credit < link.credit
+        link.credit, settings = credit, self.queues[link.queue]
+        if link.has_lost_turn and credit and not drain:
+            link.has_lost_turn = False
+            rivals = [other for other in self.links.values() if other is not link]
+            takes_turns = settings["kind"] == "quorum" and not settings.get("single_active_consumer")
+            if takes_turns and any(other.queue == link.queue and other.credit > 0 for other in rivals):
+                raise Listed("the turn of a receiver that has given up credit")
+
     def grant(self, queue="a", slot=0, credit=1, drain=False, settled=False):
         if queue in self.queues:
             link = self.link(queue, slot, settled)
+            self.note_credit(link, credit, drain)
             self.client.flow(link.handle, link.count % 2**32, credit, drain=drain, echo=credit == 0)
             if drain or credit == 0:
                 link.count = self.until("flow", lambda f: f[4] == link.peer_handle and f[6] == 0 and
                                         bool(f[8]) == drain)[5]
+                link.credit = 0
 
     def settle(self, outcome="accepted", which=0, failed=False, undeliverable=False, note=None):
         held = [(link, delivery) for link in self.links.values() for delivery in link.held]
