@@ -5,8 +5,11 @@ that overlap with different QoS, packet ids, Retain Handling 1, and Session Pres
 """
 from mqtt_raw import NO_LOCAL, PUBACK, RETAIN_AS_PUBLISHED, RETAINED_NEVER, Mqtt
 from random_programs import Player, some
+from real_rabbitmq import RabbitMQ
+from waiting import wait_until
 
 VERSIONS = (5, 5, 4)
+IMPLEMENTATION_SPECIFIC_ERROR = 0x83
 TOPICS = ("zero/k", "zero/k/l", "one/k", "one/k/l", "one", "kept/0", "kept/1")
 FILTERS = {"zero/k": 0, "zero/#": 0, "zero/+/l": 0, "one/k": 1, "one/+": 1, "one/#": 1,
            "kept/0": 0, "kept/1": 1}
@@ -42,8 +45,17 @@ class MqttPlayer(Player):
         self.record("queue.bind", queue=self.name("a"), exchange="amq.topic", routing_key=f"{self.mark}.#")
 
     def open(self, slot, **more):
-        return Mqtt(self.site.broker.port("n1", "mqtt"), self.name(slot), VERSIONS[slot],
-                    user=f"{self.site.vhost}:guest", **more)
+        """RabbitMQ may refuse a client that returns just after its session has ended. Warren must not."""
+        def attempt():
+            client = Mqtt(self.site.broker.port("n1", "mqtt"), self.name(slot), VERSIONS[slot],
+                          user=f"{self.site.vhost}:guest", **more)
+            is_rabbitmq = isinstance(self.site.broker, RabbitMQ)
+            if is_rabbitmq and client.connack.reason == IMPLEMENTATION_SPECIFIC_ERROR:
+                client.socket.close()
+                return None
+            return client
+
+        return wait_until(attempt, "RabbitMQ to take the client again")
 
     def connect(self, slot=0, clean=False, will=None, session_expiry=3600, receive_max=10):
         if slot not in self.clients:
