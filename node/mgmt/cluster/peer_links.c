@@ -116,7 +116,10 @@ json_t *peer_links_need_this_node(struct mgmt *c, const json_t *links)
         const char *node = text_at(link, "node"), *peer = text_at(link, "peer");
         if (!is_direct(link) && stays(c, node) && stays(c, peer) &&
             !has_another_bridge(c, links, node, peer)) {
-            return json_sprintf("%s can reach %s only through this node", node, peer);
+            // Both ends report the link, and their answers come in any order.
+            const bool is_first = strcmp(node, peer) < 0;
+            return json_sprintf("%s can reach %s only through this node", is_first ? node : peer,
+                                is_first ? peer : node);
         }
     }
     return NULL;
