@@ -269,8 +269,7 @@ START_TEST(the_only_possible_bridge_does_not_stop)
     begin(3, 2, false);
     inject(WORLD_BROKEN_LINK, 2, 3, 20000);
     wait_ms(3000);
-    const char *objection = objection_to_stop(1, _i);
-    ck_assert_msg(strstr(objection, "n2@n2 can reach n3@n3 only through this node"), "%s", objection);
+    ck_assert_ptr_nonnull(strstr(objection_to_stop(1, _i), "n2@n2 can reach n3@n3 only through this node"));
     ck_assert(is_ready(1));
     ck_assert_str_eq(objection_to_stop(2, 0), "");
     wait_ms(25000);
