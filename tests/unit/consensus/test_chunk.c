@@ -134,6 +134,19 @@ START_TEST(only_our_own_file_names_are_recognized)
 }
 END_TEST
 
+START_TEST(a_small_chunk_gives_back_the_rest_of_a_large_buffer)
+{
+    struct chunk_buf *buf = chunk_begin(512 << 10);
+    memcpy(chunk_buf_extend(&buf, 9), "123456789", 9);
+    const struct chunk_slice slice = chunk_seal(buf, &(struct chunk){.entries = 1, .records = 1});
+    ck_assert_uint_eq(slice.buf->cap, slice.buf->len);
+    struct chunk c;
+    ck_assert_int_eq(chunk_decode(slice.bytes, &c), RC_OK);
+    ck_assert(span_equal(c.data, span_str("123456789")));
+    chunk_buf_release(slice.buf);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tc = tcase_create("chunk");
@@ -143,5 +156,6 @@ int main(void)
     tcase_add_test(tc, a_filter_holds_its_values_and_few_others);
     tcase_add_test(tc, a_chunk_without_a_filter_matches_only_unfiltered);
     tcase_add_test(tc, only_our_own_file_names_are_recognized);
+    tcase_add_test(tc, a_small_chunk_gives_back_the_rest_of_a_large_buffer);
     return suite_run("chunk", tc);
 }

@@ -225,6 +225,19 @@ START_TEST(bodies_are_split_to_frame_max)
 }
 END_TEST
 
+START_TEST(each_property_is_read_without_the_others)
+{
+    struct content_properties p, again;
+    ck_assert_int_eq(content_properties_read(span_of(everything, sizeof(everything)), &p), RC_OK);
+    p.flags = (uint16_t)(1 << _i);
+    struct buf raw = {0};
+    content_properties_put(&raw, &p);
+    ck_assert_int_eq(content_properties_read(buf_span(&raw), &again), RC_OK);
+    ck_assert_uint_eq(again.flags, p.flags);
+    buf_deinit(&raw);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("content");
@@ -238,6 +251,7 @@ int main(void)
     tcase_add_test(t, headers_are_replaced_added_and_removed_alone);
     tcase_add_test(t, sorted_means_strictly_ascending);
     tcase_add_test(t, bodies_are_split_to_frame_max);
+    tcase_add_loop_test(t, each_property_is_read_without_the_others, 2, 16);
     Suite *s = suite_create("amqp09_content");
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: proto/amqp10 node/base
-// The quick look for message annotations, compared with the full decoder.
+// The decoder of a message's sections, and the quick look for annotations beside it.
 #include "proto/amqp10/sections.h"
 #include "tests/unit/suite.h"
 
@@ -49,10 +49,23 @@ START_TEST(no_changed_byte_or_length_hides_annotations)
 }
 END_TEST
 
+START_TEST(a_section_that_is_cut_short_is_malformed)
+{
+    static const struct message SINGLE[] = {MESSAGE(HEADER), MESSAGE(LONG_ANNOTATIONS), MESSAGE(DATA)};
+    const struct message *m = &SINGLE[_i];
+    for (size_t len = 1; len <= m->len; len++) {
+        struct amqp10_sections sections;
+        ck_assert_int_eq(amqp10_sections_read(span_of(m->bytes, len), &sections),
+                         len < m->len ? RC_MALFORMED : RC_OK);
+    }
+}
+END_TEST
+
 int main(void)
 {
     TCase *tc = tcase_create("AMQP 1.0 sections");
     tcase_add_loop_test(tc, usual_messages_are_told_apart, 0, MESSAGES_COUNT);
     tcase_add_loop_test(tc, no_changed_byte_or_length_hides_annotations, 0, MESSAGES_COUNT);
+    tcase_add_loop_test(tc, a_section_that_is_cut_short_is_malformed, 0, 3);
     return suite_run("AMQP 1.0 sections", tc);
 }
