@@ -17,8 +17,6 @@ static const struct history_fields *const fields[SERIES_COUNT] = {[MESSAGES] = &
                                                                   [CHURN] = &history_churn_fields,
                                                                   [RESOURCES] = &history_resource_fields};
 
-// A node that has returned leads its queues again within this time.
-
 struct node_totals {
     struct host_watcher watcher;
     uint64_t changed_ns;  // When this node started, or another was last lost or found.
