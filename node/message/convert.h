@@ -17,13 +17,11 @@ struct convert_message {
 };
 
 // Appends everything that precedes the body's bytes in the AMQP 1.0 message, so that the body need not be
-// copied. The properties must have been checked. Returns true, and sets `filter_value`, if the message has
-// the header x-stream-filter-value.
-bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value);
-// The same for a message whose properties have been read. It gets the annotation CONVERT_ORIGINAL, unless its
-// encoded value `original` is empty.
-bool convert_to_amqp10_with(const struct convert_message *m, const struct content_properties *p,
-                            struct span original, struct buf *head, struct span *filter_value);
+// copied. `p` has its checked properties. Returns true, and sets `filter_value`, if the message has
+// the header x-stream-filter-value. It gets the annotation CONVERT_ORIGINAL, unless its encoded value
+// `original` is empty.
+bool convert_to_amqp10(const struct convert_message *m, const struct content_properties *p,
+                       struct span original, struct buf *head, struct span *filter_value);
 
 // Holds the result of a conversion until the next one. It starts zeroed.
 struct convert_buffers {

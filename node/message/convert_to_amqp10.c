@@ -197,15 +197,8 @@ static bool has_encoded_body(const struct convert_message *m, const struct conte
     return is_encoded;
 }
 
-bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value)
-{
-    struct content_properties p;
-    message_properties_of(m->header, &p);
-    return convert_to_amqp10_with(m, &p, span_of(NULL, 0), head, filter_value);
-}
-
-bool convert_to_amqp10_with(const struct convert_message *m, const struct content_properties *p,
-                            struct span original, struct buf *head, struct span *filter_value)
+bool convert_to_amqp10(const struct convert_message *m, const struct content_properties *p,
+                       struct span original, struct buf *head, struct span *filter_value)
 {
     const struct packed_sections packed = packed_sections_of(p);
     put_header(head, p);

@@ -58,7 +58,7 @@ bool convert_lacks_place(struct span key, const struct table_value *value);
 bool convert_put_nested_annotation(struct buf *to, struct span headers);
 // Appends the annotations x-routing-key and x-exchange, and returns their number.
 uint32_t convert_put_route_annotations(struct buf *to, const struct convert_message *m);
-// These append whole sections. `original` is as for convert_to_amqp10_with.
+// These append whole sections. `original` is as for convert_to_amqp10.
 void convert_put_header_and_annotations(struct buf *to, const struct convert_message *m,
                                         const struct content_properties *p, struct span original);
 void convert_put_application_properties(struct buf *to, struct span headers);

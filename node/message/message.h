@@ -37,7 +37,7 @@ struct message_encoding {
     // a backup or an earlier release, so they are checked before they are sent as they are. NULL: they are
     // always converted.
     bool (*is_valid)(struct span own_header, struct span body);
-    // For an encoding with its own rules for AMQP 1.0. It appends what convert_to_amqp10_with would append
+    // For an encoding with its own rules for AMQP 1.0. It appends what convert_to_amqp10 would append
     // for `converted`, which is the message in AMQP 0-9-1. NULL: the rules of AMQP 0-9-1 apply.
     void (*put_amqp10)(const struct convert_message *converted, struct span own_header, struct span original,
                        struct buf *head);

@@ -136,7 +136,7 @@ static void put_amqp09(const struct convert_message *m, enum message_stream_rule
         original_put(&original, &(struct original){MESSAGE_AMQP09, m->header, .has_body = false}, rules);
     }
     *out = (struct message_stream_form){.body = m->body, .body_more = m->body_more};
-    out->has_filter = convert_to_amqp10_with(m, &p, buf_span(&original), head, &out->filter);
+    out->has_filter = convert_to_amqp10(m, &p, buf_span(&original), head, &out->filter);
     buf_deinit(&original);
 }
 
@@ -181,7 +181,7 @@ void message_put_for_stream(const struct convert_message *m, enum message_stream
         e->put_amqp10(&converted, message_own_header(m->header), buf_span(&original), head);
         out->has_filter = table_find_string(p.headers, "x-stream-filter-value", &out->filter);
     } else {
-        out->has_filter = convert_to_amqp10_with(&converted, &p, buf_span(&original), head, &out->filter);
+        out->has_filter = convert_to_amqp10(&converted, &p, buf_span(&original), head, &out->filter);
     }
     buf_deinit(&original);
 }

@@ -29,11 +29,18 @@ static void read_stored(struct span bytes)
     ck_assert_int_eq(content_properties_read(message.header, &properties), RC_OK);
 }
 
+static void store_head(const struct convert_message *m)
+{
+    struct content_properties given;
+    struct span filter;
+    ck_assert_int_eq(content_properties_read(m->header, &given), RC_OK);
+    convert_to_amqp10(m, &given, span_of(NULL, 0), &stored, &filter);
+}
+
 static void round_trip(struct span header)
 {
-    struct span filter;
-    const struct convert_message m = {.header = header, .body = span_str("bo"), .body_more = span_str("dy")};
-    convert_to_amqp10(&m, &stored, &filter);
+    store_head(
+        &(struct convert_message){.header = header, .body = span_str("bo"), .body_more = span_str("dy")});
     buf_span_bytes(&stored, span_str("body"));
     read_stored(buf_span(&stored));
     ck_assert(span_equal(message.body, span_str("body")));
@@ -175,8 +182,7 @@ START_TEST(the_usual_header_is_what_its_fields_encode_to)
         [AMQP10_FIRST_ACQUIRER] = amqp10_number(AMQP10_BOOL, true),
         [AMQP10_DELIVERY_COUNT] = amqp10_number(AMQP10_UINT, 0),
     };
-    struct span filter;
-    convert_to_amqp10(&m, &stored, &filter);
+    store_head(&m);
     amqp10_fields_put(&raw, AMQP10_HEADER, fields, AMQP10_HEADER_FIELDS);
     ck_assert_uint_gt(stored.len, raw.len);
     ck_assert_mem_eq(stored.ptr, raw.ptr, raw.len);

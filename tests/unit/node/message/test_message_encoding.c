@@ -220,7 +220,7 @@ static bool proves(const struct content_properties *shown, const struct content_
     struct span filter;
     struct content_properties properties;
     message_properties_of(m.header, &properties);
-    convert_to_amqp10_with(&m, &properties, buf_span(&value), &stored, &filter);
+    convert_to_amqp10(&m, &properties, buf_span(&value), &stored, &filter);
     buf_span_bytes(&stored, m.body);
     ck_assert(message_keeps_properties(buf_span(&stored)));
     struct span entry = buf_span(&stored);
