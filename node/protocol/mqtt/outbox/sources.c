@@ -216,7 +216,8 @@ static void on_ended(struct queue_wait *w)
     struct mqtt_source *source = container_of(w, struct mqtt_source, wait);
     struct mqtt_client *c = source->client;
     if (source->state == MQTT_SOURCE_ABANDONING && source->shared_filter.len > 0) {
-        mqtt_shared_queue_abandon(c->service, c->session.vhost_name, buf_span(&source->shared_filter));
+        mqtt_shared_queue_abandon(c->service, c->session.vhost_name, buf_span(&source->shared_filter),
+                                  source->consumer.group);
     }
     c->sources.ending_count--;
     mqtt_schedule(c);

@@ -68,7 +68,8 @@ void mqtt_sources_set_prefetch(struct mqtt_client *c, uint32_t window);  // For 
 // Pauses the sources that lack room, or whose turn it is not. Only the next function resumes them.
 void mqtt_sources_pause(struct mqtt_client *c);
 void mqtt_sources_turn(struct mqtt_client *c);
-// For a client that has gone. With `keeps_own`, it ends only those of shared subscriptions.
+// For a client that has gone. With `keeps_own`, it ends only those of shared subscriptions, but none that
+// a running UNSUBSCRIBE has taken over and will end itself.
 void mqtt_sources_end(struct mqtt_client *c, bool keeps_own);
 
 // ---- one source ----

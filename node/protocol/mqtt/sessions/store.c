@@ -360,18 +360,19 @@ void mqtt_session_queue_delete(struct mqtt_service *s, struct broker_vhost *v, c
 
 struct session_write {
     struct mqtt_service *service;
-    struct buf left;  // The payload that is replaced, if shared subscriptions of it end.
+    struct buf left;        // The payload that is replaced, if shared subscriptions of it end.
+    uint64_t newest_group;  // When the write began.
     struct mqtt_will *will;
     meta_done_fn *done;
     void *ctx;
 };
 
-static void leave_shared_queues(struct mqtt_service *s, const struct mqtt_session_record *old)
+static void leave_shared_queues(const struct session_write *w, const struct mqtt_session_record *old)
 {
     struct reader r = reader_of(old->subscriptions);
     for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
         if (mqtt_filter_is_shared(t.filter)) {
-            mqtt_shared_queue_abandon(s, old->vhost, t.filter);
+            mqtt_shared_queue_abandon(w->service, old->vhost, t.filter, w->newest_group);
         }
     }
 }
@@ -384,7 +385,7 @@ static void on_session_written(void *ctx, const struct meta_result *result)
         mqtt_will_end(w->will, result->rc == RC_OK);
     }
     if (result->rc == RC_OK && mqtt_session_record_read(buf_span(&w->left), &old)) {
-        leave_shared_queues(w->service, &old);
+        leave_shared_queues(w, &old);
     }
     w->done(w->ctx, result);
     buf_deinit(&w->left);
@@ -453,7 +454,7 @@ void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change
                         void *ctx)
 {
     struct session_write *w = mem_alloc(sizeof(*w));
-    *w = (struct session_write){.service = s, .done = done, .ctx = ctx};
+    *w = (struct session_write){.service = s, .newest_group = mqtt_newest_group(s), .done = done, .ctx = ctx};
     if (change->old && (change->leaves_shared_queues || change->is_unsubscribing)) {
         buf_span_bytes(&w->left, change->old->payload);
     }

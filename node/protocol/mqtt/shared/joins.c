@@ -16,7 +16,8 @@ struct shared_join {
     struct mqtt_terms terms;
     struct mqtt_subscription *sub;  // While it consumes, and is not granted yet.
     struct topology_call call;
-    size_t reason_at;  // In mqtt_request.reasons.
+    uint64_t newest_group;  // When its last call was answered.
+    size_t reason_at;       // In mqtt_request.reasons.
     enum { JOIN_DUE, JOIN_UNDER_WAY, JOIN_ENDED } state;
     enum rc rc;      // Of its last step,
     bool is_denied;  // and whether that has failed for lack of a permission.
@@ -63,7 +64,8 @@ void mqtt_joins_deinit(struct mqtt_joins *joins)
     for (struct shared_join *j = joins->first, *next; j; j = next) {
         next = j->next;
         if (j->has_unused_queue) {
-            mqtt_shared_queue_abandon(j->client->service, j->client->session.vhost_name, j->terms.filter);
+            mqtt_shared_queue_abandon(j->client->service, j->client->session.vhost_name, j->terms.filter,
+                                      j->newest_group);
         }
         free(j);
     }
@@ -117,6 +119,7 @@ static void on_answer(struct topology_call *call, const struct broker_result *r)
         mqtt_log_failure(j->client, r);
     }
     j->is_denied = r->code == REPLY_ACCESS_REFUSED;
+    j->newest_group = mqtt_newest_group(j->client->service);
     note_result(j, r->rc);
 }
 

@@ -17,7 +17,7 @@ struct search {
     struct buf vhost, filter;
     struct mqtt_key key;
     uint64_t joins_version;  // 0: there was no record.
-    uint64_t group;          // Of the queue.
+    uint64_t newest_group;   // As given, and then that of the queue that was found.
     struct gate_wait at_gate;
     void (*after_barrier)(struct search *search);
 };
@@ -35,7 +35,8 @@ static const struct broker_queue *queue_of(const struct search *search, struct b
 {
     const struct mqtt_name name = mqtt_shared_queue_name(buf_span(&search->filter));
     *v = broker_vhost_find(search->service->shared->broker, buf_span(&search->vhost));
-    return *v ? broker_queue_find(*v, span_str(name.text)) : NULL;
+    const struct broker_queue *q = *v ? broker_queue_find(*v, span_str(name.text)) : NULL;
+    return q && q->target->group <= search->newest_group ? q : NULL;
 }
 
 static void barrier_then(struct search *search, void (*next)(struct search *search));
@@ -71,8 +72,7 @@ static void delete_unless_stored(struct search *search)
 {
     struct broker_vhost *v;
     const struct broker_queue *q = queue_of(search, &v);
-    if (!q || q->target->group != search->group ||
-        mqtt_store_has_member(search->service, buf_span(&search->vhost), q->name) ||
+    if (!q || mqtt_store_has_member(search->service, buf_span(&search->vhost), q->name) ||
         mqtt_vhost_is_passive(search->service, buf_span(&search->vhost))) {
         search_end(search, NULL);
         return;
@@ -105,14 +105,21 @@ static void count_consumers(struct search *search)
     const struct mqtt_record *joins =
         mqtt_store_find(search->service, buf_span(&search->vhost), MQTT_JOINS, &search->key);
     search->joins_version = joins ? joins->version : 0;
-    search->group = q->target->group;
+    search->newest_group = q->target->group;
     queue_info_get(search->service->shared->queues, q->target, ANSWER_TIMEOUT_MS, on_counted, search);
 }
 
-void mqtt_shared_queue_abandon(struct mqtt_service *s, struct span vhost, struct span filter)
+uint64_t mqtt_newest_group(const struct mqtt_service *s)
+{
+    return metastore_numbers(s->metastore, s->shared->cluster.worker) - 1;
+}
+
+void mqtt_shared_queue_abandon(struct mqtt_service *s, struct span vhost, struct span filter,
+                               uint64_t newest_group)
 {
     struct search *search = mem_zalloc(sizeof(*search));
     search->service = s;
+    search->newest_group = newest_group;
     list_init(&search->at_gate.link);
     search->key = mqtt_key_for(vhost, filter);
     buf_span_bytes(&search->vhost, vhost);

@@ -40,7 +40,7 @@ static void look_at_queue(void *ctx, const struct broker_queue *q)
     const bool has_had_member = joins && joins->version > broker_vhost_role_version(s->sweep.vhost);
     const bool has_member = mqtt_store_has_member(s, vhost, q->name);
     if (has_had_member && !has_member) {
-        mqtt_shared_queue_abandon(s, vhost, filter);
+        mqtt_shared_queue_abandon(s, vhost, filter, q->target->group);
     } else if (has_member && !has_had_member) {  // A session that is restored or resumed does not join.
         mqtt_store_join(s, vhost, filter, on_joined, NULL);
     }

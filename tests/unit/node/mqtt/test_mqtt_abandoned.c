@@ -184,6 +184,23 @@ START_TEST(an_absent_member_keeps_its_messages_and_a_prepared_queue_stays)
 }
 END_TEST
 
+// The member's node is held up while an operator deletes the queue and restores it.
+START_TEST(a_late_departure_leaves_a_newer_queue_of_that_name)
+{
+    begin(3);
+    peer_close(open_member(FILTER, false));
+    wait_ms(1 + (uint64_t)(_i % MOMENTS) * SYNC_MS / 2);
+    inject(_i < MOMENTS ? WORLD_PAUSE : WORLD_CUT_OFF, 1, 40000);
+    wait_ms(15000);
+    world_command(fixture.world, 2, world_request("delete_queue", "mqtt-shared-g/jobs/+", NULL), NULL, NULL);
+    wait_ms(10000);
+    amqp09_declare(peer_open_at(2, DIALECT_AMQP09, 0), "mqtt-shared-g/jobs/+", "quorum", 0);
+    wait_ms(SETTLE_MS);
+    ck_assert_uint_eq(count_queues(), 1);
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("mqtt_abandoned");
@@ -198,5 +215,6 @@ int main(void)
                         2 * JOIN_MOMENTS);
     tcase_add_loop_test(tests, a_client_that_is_replaced_during_subscribe_leaves_no_queue, 0, MOMENTS);
     tcase_add_test(tests, an_absent_member_keeps_its_messages_and_a_prepared_queue_stays);
+    tcase_add_loop_test(tests, a_late_departure_leaves_a_newer_queue_of_that_name, 0, CASES);
     return suite_run("mqtt_abandoned", tests);
 }
