@@ -30,7 +30,10 @@ say = $(if $(or $(V),$(findstring s,$(firstword -$(MAKEFLAGS)))),@:,@echo "  $(1
 WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion $(WERROR)
 # With those, Clang also objects to enums as constants, to assert(!"text"), and to rows that leave out their zeros.
 CLANG_IDIOMS := enum-float-conversion enum-enum-conversion string-conversion missing-field-initializers
-WARN    += $(if $(findstring clang,$(shell $(CC) --version 2>/dev/null || true)),$(CLANG_IDIOMS:%=-Wno-%))
+IS_CLANG := $(findstring clang,$(shell $(CC) --version 2>/dev/null || true))
+# Every call of Clang warns if the newest GCC lacks its C++ headers, which Warren does not use.
+NO_CXX_WARNING := $(if $(IS_CLANG),-Wno-gcc-install-dir-libstdcxx)
+WARN    += $(if $(IS_CLANG),$(CLANG_IDIOMS:%=-Wno-%) $(NO_CXX_WARNING))
 # A first build reads this file before pkg-config is installed.
 pkg_config = $(shell { $(PKG_CONFIG) $(1); } 2>/dev/null || true)
 # deploy/dependencies.txt has the minimum versions. Older packages of libdeflate have no file for pkg-config.
@@ -72,7 +75,7 @@ CFLAGS_ALL = -std=gnu23 $(OPT) $(HARDEN) $(WARN) -fno-strict-aliasing $(SANFLAGS
 # Assertions guard stored data, and their arguments may have side effects, so a packager's NDEBUG is undone.
 CFLAGS_ALL += $(if $(findstring NDEBUG,$(OPT) $(CPPFLAGS) $(CFLAGS)),-UNDEBUG)
 # Relocating the tables of UndefinedBehaviorSanitizer would take most of the time of each warrenctl command.
-LDFLAGS_ALL = $(SANFLAGS) $(if $(findstring undefined,$(SAN)),-no-pie,-pie) -Wl,-z,relro,-z,now -pthread $(CFLAGS) $(LDFLAGS)
+LDFLAGS_ALL = $(NO_CXX_WARNING) $(SANFLAGS) $(if $(findstring undefined,$(SAN)),-no-pie,-pie) -Wl,-z,relro,-z,now -pthread $(CFLAGS) $(LDFLAGS)
 LIBS_ALL = $(PKG_LIBS) -lm
 
 ARCHIVES := $(foreach d,$(DIRS),$(if $(wildcard $(d)/*.c),$(B)/lib/$(subst /,-,$(d)).a))

@@ -25,7 +25,7 @@ $(NPM_FETCHED): node/console/package.json node/console/package-lock.json
 console_license = { cat $(NODE_MODULES)/$(1)/LICENSE* 2>/dev/null || cat /usr/share/doc/node-$(1)/copyright; }
 
 # The name and label of each figure of a queue, as JSON.
-QUEUE_FIGURES := echo "[$$($(CC) -E -P -x c -D'SHOWN(column,figures,label,...)=[\#column,label],' node/queue/figures.def | \
+QUEUE_FIGURES := echo "[$$($(CC) -w -E -P -x c -D'SHOWN(column,figures,label,...)=[\#column,label],' node/queue/figures.def | \
 	tr -d '\n' | sed 's/, *$$//')]"
 
 # esbuild.json keeps esbuild from following the paths in tsconfig.json, which lead to type declarations.
