@@ -65,6 +65,24 @@ void journal_segments_add(struct map *segments, const struct journal_segment *se
     map_put_bytes(segments, span_of(segment, sizeof(*segment)), segments);  // Only the keys matter.
 }
 
+// A deleted segment needs no sync, and so is no reason for a larger file.
+static bool covers_existing(const struct chunk_journal *j, uint32_t count)
+{
+    struct disk *disk = j->config.disk;
+    struct span key;
+    for (uint32_t pos = 0; count > 0 && map_next(&j->segments, &pos, NULL, &key) != NULL;) {
+        struct journal_segment s;
+        memcpy(&s, key.ptr, sizeof(s));
+        const struct chunk_path path = chunk_file_path(s.id, s.first_index, CHUNK_FILE_SEGMENT);
+        struct disk_file *f;
+        if (disk->open(disk, path.text, DISK_READ, &f) == RC_OK) {
+            disk->close(f);
+            count--;
+        }
+    }
+    return count == 0;
+}
+
 enum rc journal_segments_sync(struct disk *disk, struct map *segments, uint32_t *pos, uint32_t count)
 {
     struct span key;
@@ -190,6 +208,8 @@ static enum rc begin_file(struct chunk_journal *j)
     j->salt = salt;
     j->end = sizeof(struct journal_header_disk);
     j->zeroed = (uint32_t)size;
+    j->growth = 1;
+    j->may_grow = true;
     return RC_OK;
 }
 
@@ -257,11 +277,18 @@ static enum rc write_record(struct chunk_journal *j, struct journal_record_disk 
     return RC_OK;
 }
 
+static void grow_if_due(struct chunk_journal *j)
+{
+    if (j->may_grow && j->end >= j->config.file_bytes * j->growth) {
+        j->may_grow = j->growth < GROWTH_MAX && covers_existing(j, j->growth * GROWTH_SEGMENTS);
+        j->growth += j->may_grow;
+    }
+}
+
 // A file that somebody has deleted counts as full, so that its segments are synced and the other one is used.
 static bool is_full(const struct chunk_journal *j)
 {
-    const uint32_t growth = min_u32(1 + map_count(&j->segments) / GROWTH_SEGMENTS, GROWTH_MAX);
-    return j->end >= j->config.file_bytes * growth ||
+    return j->end >= j->config.file_bytes * j->growth ||
            j->sequence == atomic_load_explicit(&j->shared_missing, memory_order_relaxed);
 }
 
@@ -271,6 +298,7 @@ struct chunk_journal_receipt chunk_journal_append(struct chunk_journal *j,
     assert(j->is_recovered);
     assert(write->first_index != 0);
     struct chunk_journal_receipt receipt = {0};
+    grow_if_due(j);
     if (j->file == NULL || is_full(j)) {
         const bool has_full_file = j->file != NULL;
         if (atomic_load_explicit(&j->shared_is_reclaiming, memory_order_acquire) || begin_file(j) != RC_OK) {

@@ -248,6 +248,32 @@ START_TEST(the_files_do_not_grow_with_what_is_written)
 }
 END_TEST
 
+START_TEST(a_file_grows_only_for_segments_that_still_exist)
+{
+    enum { SEGMENTS = 200, FILE_BYTES = 300 * RECORD_BYTES };
+    static const struct {
+        uint64_t existing, growth;
+    } cases[] = {{0, 1}, {63, 1}, {64, 2}, {SEGMENTS, 4}};
+    share(FILE_BYTES, 1);
+    commit_through(1, 1);
+    struct disk *disk = sim_disk_base(fx.disk);
+    for (uint64_t i = 0; i < cases[_i].existing; i++) {
+        struct disk_file *f;
+        const struct chunk_path path = chunk_file_path(ID, 2 + i, CHUNK_FILE_SEGMENT);
+        ck_assert_int_eq(disk->open(disk, path.text, DISK_WRITE | DISK_CREATE, &f), RC_OK);
+        disk->close(f);
+    }
+    uint8_t bytes[CHUNK_BYTES] = {};
+    struct chunk_journal_write write = {ID, 2, .iov = &(struct iovec){bytes, sizeof(bytes)}, .count = 1};
+    uint64_t records = 0;
+    while (!chunk_journal_append(fx.journal, &write).must_reclaim) {
+        write.first_index = 2 + ++records % SEGMENTS;
+    }
+    ck_assert_uint_eq(records * RECORD_BYTES, cases[_i].growth * FILE_BYTES);
+    tear_down();
+}
+END_TEST
+
 START_TEST(a_write_for_which_the_journal_has_no_room_is_synced_by_itself)
 {
     share(LARGE_FILES, (uint64_t)_i);
@@ -458,6 +484,7 @@ int main(void)
     tcase_add_loop_test(tc, chunks_that_were_cut_do_not_come_back, 0, 16);
     tcase_add_test(tc, segments_that_have_expired_do_not_come_back);
     tcase_add_test(tc, the_files_do_not_grow_with_what_is_written);
+    tcase_add_loop_test(tc, a_file_grows_only_for_segments_that_still_exist, 0, 4);
     tcase_add_loop_test(tc, a_write_for_which_the_journal_has_no_room_is_synced_by_itself, 0, 4);
     tcase_add_test(tc, a_log_opens_on_a_full_disk_that_has_left_a_file_without_a_header);
     tcase_add_test(tc, a_log_is_cut_on_a_full_disk);
