@@ -97,7 +97,7 @@ test-upgrades: test-deps
 	@$(SUBMAKE) previous-release programs test-programs
 	@$(PYTEST) -n $(TEST_JOBS) tests/upgrade
 test-compose: test-deps
-	@$(SUBMAKE) programs
+	@$(SUBMAKE) previous-release programs
 	@$(PYTEST) -m "" tests/deploy/start_scripts.py tests/deploy/compose.py
 # The manifests under a real kubelet, as root. CHART names a folder with the chart, which is then tested too.
 .PHONY: test-kubernetes
