@@ -14,7 +14,8 @@ COPY proto proto
 COPY consensus consensus
 COPY metastore metastore
 COPY node node
-RUN make -s -j"$(nproc)" programs
+# Without these flags, each tool would carry most of the server's code.
+RUN make -s -j"$(nproc)" programs CFLAGS="-ffunction-sections -fdata-sections" LDFLAGS=-Wl,--gc-sections
 COPY LICENSE .
 COPY deploy/image deploy/image
 RUN deploy/image/assemble build /image
