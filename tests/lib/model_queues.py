@@ -246,10 +246,14 @@ class Broker:
             if to is None or to is queue:
                 continue
             self.senders[to.name].add("move")
+            if "overflow" in to.policy and to.length() >= to.policy.get("max-length", float("inf")):
+                break  # A move sends nothing that would not fit, so the target refuses nothing.
             copy = Message(message.number, is_expired=message.is_expired, history=[*message.history, MOVED])
             if self.offer(to, copy, is_retried=True):
                 (queue.delayed if message.is_delayed else queue.ready).remove(message)
                 moved += 1
+                # Once the messages before it have left, this one may expire before it is moved.
+                self.is_ambiguous |= message.is_expired and moved > 1
         # The copies can come back before the originals have left, which matters only if that makes room.
         if "max-length" in queue.policy or any(message.is_expired for message in chosen):
             self.touch(queue)
