@@ -9,7 +9,6 @@ test.
 import contextlib
 import json
 import os
-import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -155,14 +154,21 @@ SET_UPS = {
 
 # ---- Images ----
 
+# The base has the accounts and the configuration of this version, and each image needs those of its own.
+UNDO_BASE = ("rm -r /etc/warren /etc/rabbitmq /var/log/rabbitmq && "
+             "sed -Ei '/^(rabbitmq|warren):/d' /etc/passwd /etc/shadow /etc/group /etc/gshadow")
+
+
 def build_image(name, tree, programs, folder):
     """Runs the Dockerfile of `tree` without the steps that compile Warren and install packages."""
     folder.mkdir()
     run("env", "-C", tree, "deploy/image/assemble", programs, folder / "image")
     stages = Path(tree, "Dockerfile").read_text().partition("FROM ${BASE} AS files\n")[2]
-    stages = re.sub(r".*prepare-base.*\n", "", stages).replace("--from=build /image/", "image/")
+    run("install", "-D", Path(tree, "deploy/image/prepare-base"), folder / "deploy/image/prepare-base")
+    stages = stages.replace("RUN /tmp/prepare-base", f"RUN {UNDO_BASE} && /tmp/prepare-base --no-packages")
+    stages = stages.replace("--from=build /image/", "image/")
     (folder / "Dockerfile").write_text(f"FROM {BASE} AS files\n{stages}")
-    run("docker", "build", "--target", "drop-in", "-t", name, folder, timeout=900)
+    run("docker", "build", "--network", "none", "--target", "drop-in", "-t", name, folder, timeout=900)
 
 
 def programs_of(release, folder):
