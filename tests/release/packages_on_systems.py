@@ -141,7 +141,7 @@ def test_the_rpm(debian_13, box):
     assert "systemctl enable" in debian_13.shell("rpm -i --nodeps /tmp/warren.rpm", 0)
     try:
         debian_13.shell("echo 'heartbeat = 1' >/etc/warren/warren.conf; touch /var/lib/warren/data", 0)
-        assert "one node at a time" in debian_13.shell("rpm --reinstall --nodeps /tmp/warren.rpm", 0)
+        assert "rolling_restart" in debian_13.shell("rpm --reinstall --nodeps /tmp/warren.rpm", 0)
         assert debian_13.path("/etc/warren/warren.conf").read_text() == "heartbeat = 1\n"
         check_installed(debian_13, box)
     finally:
