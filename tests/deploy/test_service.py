@@ -105,7 +105,7 @@ def test_an_upgrade_from_the_previous_release_keeps_the_messages(guest):
     assert start(guest, is_blank=True) == 0
     publish(guest, "kept", b"before the upgrade")
     pid = guest.service("MainPID")
-    assert "one node at a time" in guest.install()
+    assert "rolling_restart" in guest.install()
     assert guest.service("MainPID") == pid
     guest.shell("systemctl restart warren")
     assert guest.shell("warren --version").split()[1] in guest.shell("warrenctl status")
