@@ -68,6 +68,9 @@ void journal_segments_add(struct map *segments, const struct journal_segment *se
 // A deleted segment needs no sync, and so is no reason for a larger file.
 static bool covers_existing(const struct chunk_journal *j, uint32_t count)
 {
+    if (map_count(&j->segments) < count) {
+        return false;
+    }
     struct disk *disk = j->config.disk;
     struct span key;
     for (uint32_t pos = 0; count > 0 && map_next(&j->segments, &pos, NULL, &key) != NULL;) {
@@ -75,10 +78,11 @@ static bool covers_existing(const struct chunk_journal *j, uint32_t count)
         memcpy(&s, key.ptr, sizeof(s));
         const struct chunk_path path = chunk_file_path(s.id, s.first_index, CHUNK_FILE_SEGMENT);
         struct disk_file *f;
-        if (disk->open(disk, path.text, DISK_READ, &f) == RC_OK) {
+        const enum rc rc = disk->open(disk, path.text, DISK_READ, &f);
+        if (rc == RC_OK) {
             disk->close(f);
-            count--;
         }
+        count -= rc != RC_NO_FILE;
     }
     return count == 0;
 }

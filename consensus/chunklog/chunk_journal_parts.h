@@ -42,8 +42,8 @@ struct chunk_journal {
     struct disk_file *file;  // The current one, or NULL before the first write.
     uint64_t sequence, salt;
     uint32_t end, zeroed;  // Of its records, and of the zeros that were written ahead of them.
-    uint32_t growth;       // It is full at so many times `file_bytes`,
-    bool may_grow;         // unless it covers enough segments by then.
+    uint32_t growth;       // The file is full at so many times `file_bytes`.
+    bool may_grow;         // False once it has been refused more room.
     struct map segments;   // The set of struct journal_segment that it covers.
     uint32_t full_count;   // Of the segments that the other file covered.
     uint8_t record[JOURNAL_RECORD_MAX];
