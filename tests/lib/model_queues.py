@@ -253,7 +253,8 @@ class Broker:
                 (queue.delayed if message.is_delayed else queue.ready).remove(message)
                 moved += 1
                 # Once the messages before it have left, this one may expire before it is moved.
-                self.is_ambiguous |= message.is_expired and moved > 1
+                is_behind = any(not m.is_expired and m.arrival < message.arrival for m in queue.ready)
+                self.is_ambiguous |= message.is_expired and moved > 1 and not is_behind
         # The copies can come back before the originals have left, which matters only if that makes room.
         if "max-length" in queue.policy or any(message.is_expired for message in chosen):
             self.touch(queue)

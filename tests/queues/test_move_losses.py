@@ -450,6 +450,22 @@ def test_copies_are_followed_to_the_limited_queue(tenant, way):
     check_that_only_some_fit(tenant, COPYING["move"], 4, 9)
 
 
+@pytest.mark.parametrize("kind", QUEUES)
+def test_a_message_that_has_expired_behind_others_is_dead_lettered_once(tenant, kind):
+    """Either the source lets it expire before the move reaches it, or the target does afterwards."""
+    fill(tenant, "work")
+    channel = fill(tenant, "q", ["first"], kind, **TO_WORK)
+    channel.basic_publish("", "q", "expired", pika.BasicProperties(expiration="0"))
+    channel.basic_publish("", "q", "last")
+    wait_until(lambda: depth(channel, "q") == 3)
+    fill(tenant, "to", **TO_WORK)
+    tenant.ctl(*COPYING["move"], "--accept-loss")
+    assert depth(channel, "q") == 0
+    assert channel.basic_get("to", auto_ack=True)[2] == b"first"
+    wait_until(lambda: depth(channel, "to") == 1 and depth(channel, "work") > 0)
+    assert (bodies(tenant, "to"), bodies(tenant, "work")) == (["last"], ["expired"])
+
+
 def test_a_second_redrive_counts_what_the_first_has_left_in_another_retry_queue(tenant):
     channel = fill(tenant, "dead")
     fill(tenant, "work", max_length=10)

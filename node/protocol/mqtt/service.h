@@ -269,4 +269,5 @@ uint64_t mqtt_wills_next(const struct mqtt_service *s);
 // Group ids only grow. A queue with a higher one than `newest_group` is not the one that was left, and stays.
 void mqtt_shared_queue_abandon(struct mqtt_service *s, struct span vhost, struct span filter,
                                uint64_t newest_group);
-uint64_t mqtt_newest_group(const struct mqtt_service *s);  // No queue that this worker knows has a higher id.
+// As of the last whole batch of changes. If that is too low, sweep.c finds a queue that has had a member.
+uint64_t mqtt_newest_group(const struct mqtt_service *s);
