@@ -80,7 +80,7 @@ json_t *backup_series_trim(const struct backup_series *s, json_t *deleted)
 {
     struct dirent **entries = NULL;
     const int directory = open(s->directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    const int count = directory >= 0 ? scandirat(directory, ".", &entries, NULL, alphasort) : -1;
+    const int count = directory >= 0 ? scandir(s->directory, &entries, NULL, alphasort) : -1;
     json_t *error = count >= 0 ? NULL : json_sprintf("the directory cannot be read: %s", strerror(errno));
     // The new one stays, and so do later ones. Otherwise two runs at once could delete each other's file.
     uint64_t kept = 1;
