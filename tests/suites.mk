@@ -114,8 +114,8 @@ test-packages: test-deps
 TEST_CLIENTS := $(addprefix $(B)/warren-,load ledger fleet mqtt-script)
 test-pgo: BUILD_PATH = $(call quote,$(abspath $(PGO_B)))
 test-pgo: short-test-deps
-	@$(SUBMAKE) previous-release $(TEST_CLIENTS) pgo
-	@ln -sfrt $(PGO_B) $(TEST_CLIENTS)
+	@$(SUBMAKE) previous-release $(TEST_CLIENTS) $(B)/tests/manual/print_tables pgo
+	@ln -sfrt $(PGO_B) $(TEST_CLIENTS) $(B)/tests
 	@$(PYTEST) -n $(TEST_JOBS) --short \
 	  $(or $(FILES),$(addprefix --ignore=tests/,unit sim explore fuzz tidy release deploy manual samples))
 soak-protocols: test-deps

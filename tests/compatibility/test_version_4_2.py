@@ -35,14 +35,14 @@ def run_import(node, tmp_path, version, vhost, *options):
     return done.stdout + done.stderr
 
 
-def check_scenarios(port, ctl):
+def check_scenarios(port, ctl, adapt=lambda name, lines: lines):
     def codes(text):
         return re.sub(r" reply_text=.* class_id=", " class_id=", text).splitlines()
 
     answers = run_all(port, ctl, scenarios=SCENARIOS)
     assert answers.keys() == RECORDED.keys()
     for name, lines in answers.items():
-        wanted = with_old_places(name, RECORDED[name].splitlines())
+        wanted = adapt(name, RECORDED[name].splitlines())
         assert codes("\n".join(lines)) == codes("\n".join(wanted)), name
 
 
@@ -55,7 +55,7 @@ def old():
 @pytest.mark.long
 def test_warren_answers_as_rabbitmq_4_2_did(old):
     Api(old).expect(204, "PUT", "vhosts/%2F", {"compatibility": 4.2})
-    check_scenarios(old.port("n1"), lambda *words: old.ctl("n1", "-q", *words))
+    check_scenarios(old.port("n1"), lambda *words: old.ctl("n1", "-q", *words), with_old_places)
 
 
 @pytest.mark.alone

@@ -99,7 +99,8 @@ def by_hand(stack, scratch):
 
 
 def site_of_trial(control, folder):
-    return Site(lambda line: here(line.replace("warrenctl", f"{build}/warrenctl --socket {control}")),
+    ctl = shlex.join([f"{build}/warrenctl", "--socket", str(control)])
+    return Site(lambda line: here(line.replace("warrenctl", ctl)),
                 lambda line: here(f"{AS_STRANGER} {line}"), folder)
 
 

@@ -95,11 +95,12 @@ def test_the_sources_compile_with_musl_and_use_nothing_that_it_lacks(tmp_path):
     run("make", "-s", JOBS, f"B={tmp_path}", f"CC=clang-22 --target={musl_triplet}", "OPT=-O1",
         f"CPPFLAGS=-nostdlibinc -isystem /usr/include/{musl_triplet} -idirafter /usr/include "
         f"-idirafter /usr/include/{triplet}", *archives, *objects)
-    flags = make_variable("PKG_LIBS").split() + make_variable("MIGRATE_LIBS").split()
-    libraries = [f"/usr/lib/{triplet}/lib{flag[2:]}.so" for flag in flags]
+    flags = " ".join(make_variable(f"{name}_LIBS") for name in ("PKG", "MIGRATE", "TERMINAL")).split()
+    # Some files with the plain name are linker scripts.
+    libraries = [path for flag in flags for path in glob.glob(f"/usr/lib/{triplet}/lib{flag[2:]}.so*")]
     musl = glob.glob(f"/usr/lib/{musl_triplet}/libc.a")
     libgcc = run("clang-22", "-print-libgcc-file-name").strip()
     available = symbols("--defined-only", *archives, *objects, *musl, libgcc)
-    available |= symbols("--defined-only --dynamic", *filter(os.path.exists, libraries))
+    available |= symbols("--defined-only --dynamic", *libraries)
     needed = symbols("--undefined-only", *archives, *objects)
     assert "malloc" in needed and needed - available <= {"_GLOBAL_OFFSET_TABLE_"}

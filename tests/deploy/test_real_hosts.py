@@ -73,7 +73,8 @@ def install_from_clone(root, scratch):
     run("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", "make", "-s", f"-j{os.cpu_count()}",
         "install", "CFLAGS=-O0 -g0", f"DESTDIR={home}/staged", cwd=home / "warren", env=PATH)
     run("cp", "-r", f"{home}/staged/.", root)
-    needed = re.findall(r"NEEDED +(\S+)", run("objdump", "-p", f"{home}/staged/usr/local/bin/warren"))
+    programs = (home / "staged/usr/local/bin").iterdir()
+    needed = set(re.findall(r"NEEDED +(\S+)", run("objdump", "-p", *programs)))
     packages = {run("dpkg-query", "--search", f"*-gnu/{name}").split(":")[0] for name in needed}
     shutil.rmtree(home)
     in_root(root, f"apt-get update -qq; apt-get install -y -qq --no-install-recommends {' '.join(packages)}\n"

@@ -46,9 +46,11 @@ def test_the_commands_run_as_written(name, box, tmp_path):
     reader = Account(tmp_path)
     script = f"ip link set lo up\ntrap 'deploy/local-cluster down' EXIT\n{reader.as_script(script)}"
     env = {key: value for key, value in os.environ.items() if not key.startswith(("MAKE", "WARREN_"))}
-    # make exports the variables of its command line, such as a sanitizer's build folder. A reader has none.
+    # make exports the variables of its command line, such as a sanitizer's build folder. A reader has none,
+    # except for the compiler.
     for variable in re.findall(r"(?:^| )(\w+)=", os.environ.get("MAKEFLAGS", "")):
-        env.pop(variable, None)
+        if variable != "CC" or "WARREN_SANITIZED" in os.environ:
+            env.pop(variable, None)
     env.update(TMPDIR=str(reader.tmp), PATH=reader.env["PATH"])
     # In a network namespace of its own, the default ports are free even while `make cluster` is up.
     done = subprocess.run([*unshare("--net"), "bash", "-euc", script], cwd=TOP, text=True,

@@ -2,6 +2,7 @@
 import contextlib
 import json
 import re
+import shlex
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -222,7 +223,8 @@ def test_a_password_or_a_token_comes_from_a_file_as_editors_save_it(cluster, tmp
 
 
 def test_the_prompt_shows_nothing_and_leaves_standard_input_to_the_command(cluster):
-    script = f"echo piped | {CTL} --url {url_of(cluster, 'dev')} publish asked --declare 2>/dev/null"
+    command = shlex.join([CTL, "--url", url_of(cluster, "dev"), "publish", "asked", "--declare"])
+    script = f"echo piped | {command} 2>/dev/null"
     with Terminal(["sh", "-c", script]) as terminal:
         terminal.see("Password of dev for http://127.0.0.1")
         terminal.press(PASSWORD, "Enter")
