@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures Warren beside RabbitMQ, and writes the README's figures and the main tables of performance.md.
 
-It starts three nodes of each broker, which needs root, and takes about 40 minutes on a quiet machine.
+It starts three nodes of each broker, which needs root, and takes about 50 minutes on a quiet machine.
 """
 import argparse
 import contextlib
