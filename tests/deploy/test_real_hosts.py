@@ -17,7 +17,7 @@ import pika
 import pytest
 
 from commands import debian_mirror, make_built, run
-from netns import inside
+from namespaces import inside
 from waiting import wait_until
 from warren import QUORUM, Consumer, Publisher, build, check_deliveries, top
 

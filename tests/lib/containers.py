@@ -19,7 +19,7 @@ from base_image import base_tar, one_at_a_time
 from commands import run
 from installation import Installation
 from lone_node import with_mounts
-from netns import inside
+from namespaces import inside
 from waiting import wait_until
 from warren import build, top
 

@@ -1,4 +1,5 @@
-"""Namespaces for one command, also for an ordinary user."""
+"""Namespaces for one command, also for an ordinary user, or for one thread."""
+import contextlib
 import functools
 import os
 import subprocess
@@ -18,3 +19,17 @@ def unshare(*options):
     if refusal(command):
         pytest.skip(f"this user may not make namespaces here: {refusal(command)}")
     return list(command)
+
+
+@contextlib.contextmanager
+def inside(namespace):
+    """Moves this thread, and all that it starts meanwhile, into a network namespace, by its name or path.
+
+    That needs root, unless the thread is there already.
+    """
+    with open("/proc/thread-self/ns/net") as here, open(os.path.join("/run/netns", namespace)) as there:
+        with contextlib.ExitStack() as stack:
+            if not os.path.sameopenfile(here.fileno(), there.fileno()):
+                os.setns(there, os.CLONE_NEWNET)
+                stack.callback(os.setns, here, os.CLONE_NEWNET)
+            yield

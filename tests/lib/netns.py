@@ -3,17 +3,17 @@
 Needs root, iproute2 and iptables. While a NetCluster is up, the test's thread and all that it starts are in
 the namespace of the clients. Host i is 10.77.0.i; all names start with the process's own prefix and are removed at the end.
 """
-import contextlib, ctypes, os, shutil, signal, subprocess
+import contextlib, os, shutil, signal, subprocess
 
 import pytest
 
 from crashes import failed_assertions
+from namespaces import inside
 from waiting import wait_until
 from warren import CONNECTION_LIMITS, Cluster, build, pika, with_workers
 from written_log import await_written_log
 
 PREFIX = f"wrn{os.getpid()}"
-CLONE_NEWNET = 0x40000000
 
 
 def sh(command, check=True):
@@ -33,18 +33,6 @@ def can_run():
     q = subprocess.run(["ip", "netns", "exec", f"{PREFIX}probe", "iptables", "-w", "-A", "INPUT", "-s", "10.77.0.1", "-j", "DROP"], capture_output=True, text=True)
     subprocess.run(["ip", "netns", "del", f"{PREFIX}probe"])
     return q.stderr.strip() if q.returncode else None
-
-
-@contextlib.contextmanager
-def inside(namespace):
-    """Moves this thread, and the threads and processes that it starts meanwhile, into a network namespace, given by its name or its path."""
-    libc = ctypes.CDLL(None)
-    with open("/proc/thread-self/ns/net") as home, open(os.path.join("/run/netns", namespace)) as away:
-        assert libc.setns(away.fileno(), CLONE_NEWNET) == 0
-        try:
-            yield
-        finally:
-            assert libc.setns(home.fileno(), CLONE_NEWNET) == 0
 
 
 @contextlib.contextmanager

@@ -7,6 +7,8 @@ import shlex
 import shutil
 import socket
 
+from namespaces import inside
+
 TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 BUILD = os.path.abspath(os.environ.get("WARREN_BUILD", os.path.join(TOP, "build")))
 # The build's compiler, for the small programs and libraries that tests compile.
@@ -19,6 +21,8 @@ RECORDING_BASES = range(13800, 15400, BLOCK)
 # The order matches `port` in deploy/local-cluster, which takes the first 90 ports of a block.
 KINDS = ("amqp", "stream", "http", "prometheus", "cluster", "stomp", "mqtt", "web_stomp", "web_mqtt",
          "web_amqp")
+# Ports and their locks belong to a network namespace, and a sandbox outlives those that tests make.
+FIRST_NETWORK = f"/proc/self/fd/{os.open('/proc/thread-self/ns/net', os.O_RDONLY)}"
 
 
 def plain_folder(name):
@@ -41,6 +45,7 @@ def is_unused(port):
     return True
 
 
+@inside(FIRST_NETWORK)
 def lock_block(base):
     """Returns None, or the lock of a free block: an abstract socket that the kernel frees when we exit."""
     lock = socket.socket(socket.AF_UNIX)
