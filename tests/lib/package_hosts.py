@@ -21,6 +21,7 @@ import netns
 from commands import run
 from crashes import failed_assertions
 from namespaces import unshare
+from stream_files import has_ended
 from waiting import wait_until
 from warren import CONNECTION_LIMITS, NODE_ENV, build, top
 
@@ -113,7 +114,9 @@ class Host:
         return re.search(r"^warren.cluster_secret = (\w{32,})$", self.read(FILE), re.M)[1]
 
     def kill(self):
-        os.kill(int(self.read("run/pid")), signal.SIGKILL)
+        pid = int(self.read("run/pid"))
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: has_ended(pid), "the node to end")  # Until then it has its data directory locked.
         (self.root / "run/pid").unlink()
 
     def add_certificate(self):
@@ -139,5 +142,7 @@ def hosts_folder(box):
     finally:
         os.umask(former)
         crashes = failed_assertions(*path.glob("*/run/journal"))
+        for journal in path.glob("*/run/journal"):  # pytest shows this if the test has failed.
+            print(f"the end of {journal}:\n{journal.read_text()[-3000:]}")
         shutil.rmtree(path)
     assert not crashes
