@@ -248,12 +248,19 @@ START_TEST(the_files_do_not_grow_with_what_is_written)
 }
 END_TEST
 
+static enum rc open_no_segment(struct disk *d, const char *path, int flags, struct disk_file **out)
+{
+    return flags == DISK_READ ? RC_INACCESSIBLE : failing.real.open(d, path, flags, out);
+}
+
+// A segment that cannot be opened may exist.
 START_TEST(a_file_grows_only_for_segments_that_still_exist)
 {
     enum { SEGMENTS = 200, FILE_BYTES = 300 * RECORD_BYTES };
     static const struct {
         uint64_t existing, growth;
-    } cases[] = {{0, 1}, {63, 1}, {64, 2}, {SEGMENTS, 4}};
+        bool is_inaccessible;
+    } cases[] = {{0, 1, false}, {63, 1, false}, {64, 2, false}, {SEGMENTS, 4, false}, {SEGMENTS, 4, true}};
     share(FILE_BYTES, 1);
     commit_through(1, 1);
     struct disk *disk = sim_disk_base(fx.disk);
@@ -263,12 +270,15 @@ START_TEST(a_file_grows_only_for_segments_that_still_exist)
         ck_assert_int_eq(disk->open(disk, path.text, DISK_WRITE | DISK_CREATE, &f), RC_OK);
         disk->close(f);
     }
+    failing.real = *disk;
+    disk->open = cases[_i].is_inaccessible ? open_no_segment : disk->open;
     uint8_t bytes[CHUNK_BYTES] = {};
     struct chunk_journal_write write = {ID, 2, .iov = &(struct iovec){bytes, sizeof(bytes)}, .count = 1};
     uint64_t records = 0;
     while (!chunk_journal_append(fx.journal, &write).must_reclaim) {
         write.first_index = 2 + ++records % SEGMENTS;
     }
+    disk->open = failing.real.open;
     ck_assert_uint_eq(records * RECORD_BYTES, cases[_i].growth * FILE_BYTES);
     tear_down();
 }
@@ -484,7 +494,7 @@ int main(void)
     tcase_add_loop_test(tc, chunks_that_were_cut_do_not_come_back, 0, 16);
     tcase_add_test(tc, segments_that_have_expired_do_not_come_back);
     tcase_add_test(tc, the_files_do_not_grow_with_what_is_written);
-    tcase_add_loop_test(tc, a_file_grows_only_for_segments_that_still_exist, 0, 4);
+    tcase_add_loop_test(tc, a_file_grows_only_for_segments_that_still_exist, 0, 5);
     tcase_add_loop_test(tc, a_write_for_which_the_journal_has_no_room_is_synced_by_itself, 0, 4);
     tcase_add_test(tc, a_log_opens_on_a_full_disk_that_has_left_a_file_without_a_header);
     tcase_add_test(tc, a_log_is_cut_on_a_full_disk);

@@ -8,6 +8,7 @@
 // A test kills the member's node after 0, 1, 2 ... half syncs, on one node and on three.
 enum { SYNC_MS = 10, MOMENTS = 8, CASES = 2 * MOMENTS, JOIN_MOMENTS = 24 };
 enum { SETTLE_MS = 150000, EXPIRY_S = 5 };
+enum { SHORT_HOLD_MS = 9000 };  // A write to the metadata store outlasts this, and is answered afterwards.
 
 static void on_rows(void *ctx, const json_t *answer)
 {
@@ -15,14 +16,19 @@ static void on_rows(void *ctx, const json_t *answer)
     *(size_t *)ctx = json_array_size(json_object_get(answer, "rows"));
 }
 
-static size_t count_queues(void)
+static size_t count_queues_at(uint32_t node)
 {
     size_t rows = SIZE_MAX;
-    world_command(fixture.world, 1, world_request("list_queues", "name", NULL), on_rows, &rows);
+    world_command(fixture.world, node, world_request("list_queues", "name", NULL), on_rows, &rows);
     while (rows == SIZE_MAX) {
         wait_ms(10);
     }
     return rows;
+}
+
+static size_t count_queues(void)
+{
+    return count_queues_at(1);
 }
 
 static void begin(uint32_t nodes)
@@ -140,6 +146,7 @@ END_TEST
 static struct peer *begin_to_join(uint32_t nodes)
 {
     begin(nodes);
+    wait_ms(1000);  // Until all nodes vote, the others cannot go on without the first.
     struct peer *p = mqtt_open((struct login){.node = 1, .id = "member"});
     mqtt_add_subscribe(p, FILTER, 1);
     mqtt_send(p);
@@ -185,19 +192,45 @@ START_TEST(an_absent_member_keeps_its_messages_and_a_prepared_queue_stays)
 END_TEST
 
 // The member's node is held up while an operator deletes the queue and restores it.
-START_TEST(a_late_departure_leaves_a_newer_queue_of_that_name)
+static void expect_a_newer_queue_to_stay(int test_case, uint32_t held_ms)
 {
-    begin(3);
-    peer_close(open_member(FILTER, false));
-    wait_ms(1 + (uint64_t)(_i % MOMENTS) * SYNC_MS / 2);
-    inject(_i < MOMENTS ? WORLD_PAUSE : WORLD_CUT_OFF, 1, 40000);
-    wait_ms(15000);
+    wait_ms(1 + (uint64_t)(test_case % MOMENTS) * SYNC_MS / 2);
+    inject(test_case < MOMENTS ? WORLD_PAUSE : WORLD_CUT_OFF, 1, held_ms);
+    wait_ms(held_ms * 2 / 3);
     world_command(fixture.world, 2, world_request("delete_queue", "mqtt-shared-g/jobs/+", NULL), NULL, NULL);
-    wait_ms(10000);
+    wait_ms(held_ms / 9);
+    ck_assert_uint_eq(count_queues_at(2), 0);
     amqp09_declare(peer_open_at(2, DIALECT_AMQP09, 0), "mqtt-shared-g/jobs/+", "quorum", 0);
     wait_ms(SETTLE_MS);
     ck_assert_uint_eq(count_queues(), 1);
     fixture_end();
+}
+
+START_TEST(a_late_departure_leaves_a_newer_queue_of_that_name)
+{
+    begin(3);
+    peer_close(open_member(FILTER, false));
+    expect_a_newer_queue_to_stay(_i, 40000);
+}
+END_TEST
+
+START_TEST(the_late_end_of_a_stored_session_leaves_a_newer_queue_of_that_name)
+{
+    begin(3);
+    peer_close(open_member(FILTER, true));
+    wait_ms(1000);
+    mqtt_send(mqtt_dial((struct login){.node = 1, .id = "member"}));
+    wait_ms(SYNC_MS / 2);  // An end that began after the pause would rightly take the restored queue.
+    expect_a_newer_queue_to_stay(_i, SHORT_HOLD_MS);
+}
+END_TEST
+
+START_TEST(the_late_end_of_a_subscribe_leaves_a_newer_queue_of_that_name)
+{
+    begin_to_join(3);
+    wait_ms(1);
+    mqtt_send(mqtt_dial((struct login){.node = 1, .id = "member"}));
+    expect_a_newer_queue_to_stay(_i, SHORT_HOLD_MS);
 }
 END_TEST
 
@@ -216,5 +249,7 @@ int main(void)
     tcase_add_loop_test(tests, a_client_that_is_replaced_during_subscribe_leaves_no_queue, 0, MOMENTS);
     tcase_add_test(tests, an_absent_member_keeps_its_messages_and_a_prepared_queue_stays);
     tcase_add_loop_test(tests, a_late_departure_leaves_a_newer_queue_of_that_name, 0, CASES);
+    tcase_add_loop_test(tests, the_late_end_of_a_stored_session_leaves_a_newer_queue_of_that_name, 0, CASES);
+    tcase_add_loop_test(tests, the_late_end_of_a_subscribe_leaves_a_newer_queue_of_that_name, 0, CASES);
     return suite_run("mqtt_abandoned", tests);
 }
