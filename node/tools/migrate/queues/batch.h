@@ -25,6 +25,7 @@ struct batch {
     bool has_one_consumer;   // The queue serves no second consumer while the first holds messages.
     bool exceeds_limits;     // As in struct fit.
     bool has_no_spare_room;  // Warren's queue takes only as many messages as are asked for.
+    bool is_source_slow;     // A consumer got nothing, although the queue had messages before and after.
     struct return_rules returns;
     struct repeats repeats;
     uint64_t read_once;  // Messages that were too near their delivery limit to learn their own encoding.

@@ -250,6 +250,7 @@ static void move_queue(struct transfer *t, struct source_counts counts)
         }
         // A consumer cannot tell a message that is slow to come from one that has expired, and gives up.
         uses_get |= !has_moved;
+        t->batch.is_source_slow |= !has_moved;
     }
     if (counts.ready > 0 && interrupt_is_pending()) {
         source_fail(&t->source, "interrupted while %u messages were still at the source", counts.ready);

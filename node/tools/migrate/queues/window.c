@@ -251,7 +251,8 @@ static void receive_amqp09(struct window *w, uint32_t count,
             each(w, &message);
         } else if (event == SOURCE_IDLE) {
             quiet_ms += QUIET_MS;
-            if (!s->is_cancelling && (quiet_ms > STATISTICS_MS || source_count(s).ready == 0)) {
+            if (!s->is_cancelling &&
+                (quiet_ms > STATISTICS_MS || (!w->batch->is_source_slow && source_count(s).ready == 0))) {
                 source_cancel(s);
             } else if (quiet_ms > STATISTICS_MS + blocking_patience_ms(s->address->timeout_ms)) {
                 source_fail(s, "the source did not answer in time");
