@@ -143,6 +143,6 @@ def hosts_folder(box):
         os.umask(former)
         crashes = failed_assertions(*path.glob("*/run/journal"))
         for journal in path.glob("*/run/journal"):  # pytest shows this if the test has failed.
-            print(f"the end of {journal}:\n{journal.read_text()[-3000:]}")
+            print(f"the end of {journal}:\n{journal.read_text(errors='replace')[-3000:]}")
         shutil.rmtree(path)
     assert not crashes

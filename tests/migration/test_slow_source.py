@@ -31,6 +31,8 @@ def test_a_message_that_the_source_is_slow_to_read_arrives(single, kind, options
     with slow_source(single, kind) as s:
         s.run("--from", *options)
         assert sizes(s, single) == [len(BODY)]
+        if options != ("--cutover",):  # That leaves the source closed.
+            assert sizes(s, s.other) == ([len(BODY)] if options else [])
 
 
 def test_a_copy_that_cannot_wait_for_such_a_message_says_so(single):

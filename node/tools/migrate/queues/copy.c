@@ -176,23 +176,22 @@ void copy_queue(struct batch *b, struct copy *c, uint32_t ready)
     const uint32_t part_max = b->has_one_consumer ? UINT16_MAX : SOURCE_PREFETCH;
     struct buf parts = {0};
     b->expected = ready;
-    bool uses_get = c->uses_get;
+    bool has_given_up = false;  // A consumer got too few. A get tells whether the rest is only slow to come.
     for (uint32_t taken = 0; taken < ready && is_going(b) && !interrupt_is_pending();) {
-        const uint16_t wanted = (uint16_t)min_u32(ready - taken, part_max);
+        const bool uses_get = c->uses_get || has_given_up;
+        const uint16_t wanted = has_given_up ? 1 : (uint16_t)min_u32(ready - taken, part_max);
         const struct part part = uses_get ? take_by_get(b, c, wanted) : take_by_consumer(b, c, wanted);
         if (part.count > 0) {
             buf_bytes(&parts, &part, sizeof(part));
         }
         taken += part.count;
-        // A consumer cannot tell a message that is slow to come from one that has expired, and gives up.
-        const bool has_given_up = !uses_get && part.count < wanted && source_count(b->source).ready > 0;
-        if (has_given_up && b->has_one_consumer && is_going(b)) {
+        has_given_up = !uses_get && part.count < wanted;
+        if (has_given_up && b->has_one_consumer && is_going(b) && source_count(b->source).ready > 0) {
             snprintf(b->failure, sizeof(b->failure), "the source stopped sending before the queue's end");
         }
-        if ((part.count == 0 && !has_given_up) || b->has_one_consumer) {
+        if ((uses_get && part.count == 0) || b->has_one_consumer) {
             break;
         }
-        uses_get |= has_given_up;
     }
     batch_flush(b);
     if (interrupt_is_pending() && b->confirmed < ready) {
