@@ -43,6 +43,11 @@ def lone_broker(kind, plugins=("stream", "shovel", "amqp1_0", "consistent_hash_e
     return RabbitMQ(kind, plugins=tuple(f"rabbitmq_{name}" for name in ("management", *plugins)))
 
 
+def without_plugin(overview):
+    """For Switch.edited_answers. It hides the stream listener."""
+    overview["listeners"] = [each for each in overview["listeners"] if each["protocol"] != "stream"]
+
+
 def kill(process):
     process.kill()
     process.wait()

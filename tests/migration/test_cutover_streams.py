@@ -10,7 +10,7 @@ import proton
 import pytest
 
 from stream_client import GZIP, Code, StreamClient, simple_entry, string, sub_batch
-from switch import OTHER_BROKERS, PASSWORD, Switch, kill, lone_broker, put
+from switch import OTHER_BROKERS, PASSWORD, Switch, kill, lone_broker, put, without_plugin
 from waiting import LIMIT_S, wait_until
 from warren import Cluster, report_time
 
@@ -77,10 +77,6 @@ def chunks(s, broker, last, offset="first", properties=None):
 
 def messages(*where, **how):
     return [message for chunk in chunks(*where, **how) for message in chunk.messages]
-
-
-def without_plugin(overview):
-    overview["listeners"] = [each for each in overview["listeners"] if each["protocol"] != "stream"]
 
 
 def raise_limit(s, warren):

@@ -1,42 +1,130 @@
-"""While the source reads a message from its disk, that message is neither ready nor delivered."""
+"""A source that is silent, or counts no message, may still have some."""
 import contextlib
+import itertools
 
 import pytest
 
 from injection import injected_in_process, needs_strace
-from switch import Switch
+from real_rabbitmq import rabbitmq_cluster
+from switch import Switch, without_plugin
+from waiting import LIMIT_S
 from warren import Cluster
 
-pytestmark = [pytest.mark.long, needs_strace]
+pytestmark = [pytest.mark.long, needs_strace, pytest.mark.keeps_vhost("each test makes a vhost of its own")]
 BODY = "7" * (12 << 20)
+ONE_CONSUMER = {"x-single-active-consumer": True}
 
 
 @contextlib.contextmanager
-def slow_source(warren, kind, arguments=None):
-    with Cluster(1) as old, Switch(old, warren) as s:
-        s.fill(old, "q", kind, [BODY], arguments)
-        for step in "stop", "start", "await":  # This takes the messages out of memory.
-            old.do(step, "n1")
-        with injected_in_process(old.pid("n1"), "pread64,preadv,preadv2", "delay_enter=700000"):
-            yield s
+def slow_reads(broker, seconds, which="1+"):
+    """While a broker reads a message from its disk, that message is neither ready nor delivered."""
+    for step in "stop", "start", "await":  # This takes the messages out of memory.
+        broker.do(step, "n1")
+    fault = f"delay_enter={seconds * 1e6:.0f}:when={which}"
+    with injected_in_process(broker.pid("n1"), "pread64,preadv,preadv2", fault):
+        yield
+
+
+@pytest.fixture
+def s(single):
+    with Cluster(1) as other, Switch(other, single) as switch:
+        yield switch
 
 
 def sizes(s, broker):
     return [len(body) for _, _, body in s.take(broker, "q")]
 
 
+def stream_through(s, broker, last):
+    with s.channel(broker) as channel:
+        channel.basic_publish("", "log", str(last))
+        channel.basic_qos(prefetch_count=100)
+        read = channel.consume("log", arguments={"x-stream-offset": "first"}, inactivity_timeout=LIMIT_S)
+        return list(itertools.takewhile(lambda number: number != last, (int(body) for _, _, body in read)))
+
+
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
 @pytest.mark.parametrize("options", [(), ("--copy",), ("--cutover",)], ids=["move", "copy", "cutover"])
-def test_a_message_that_the_source_is_slow_to_read_arrives(single, kind, options):
-    with slow_source(single, kind) as s:
+def test_a_message_that_the_source_is_slow_to_read_arrives(s, kind, options):
+    s.fill(s.other, "q", kind, [BODY])
+    with slow_reads(s.other, 0.7):
         s.run("--from", *options)
-        assert sizes(s, single) == [len(BODY)]
-        if options != ("--cutover",):  # That leaves the source closed.
-            assert sizes(s, s.other) == ([len(BODY)] if options else [])
+    assert sizes(s, s.warren) == [len(BODY)]
+    if options != ("--cutover",):  # That leaves the source closed.
+        assert sizes(s, s.other) == ([len(BODY)] if options else [])
 
 
-def test_a_copy_that_cannot_wait_for_such_a_message_says_so(single):
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_a_slow_copy_keeps_the_order_in_both_brokers(s, kind):
+    expected = [len(BODY) + number for number in range(3)]
+    s.fill(s.other, "q", kind, ["7" * size for size in expected])
+    with slow_reads(s.other, 0.7):
+        s.run("--from", "--copy")
+    assert sizes(s, s.warren) == sizes(s, s.other) == expected
+
+
+def test_a_copy_waits_for_a_read_that_outlasts_the_answer_to_its_cancel(s):
+    s.fill(s.other, "q", "quorum", [BODY])
+    with slow_reads(s.other, 2.5):
+        s.run("--from", "--copy")
+    assert sizes(s, s.warren) == [len(BODY)]
+
+
+def test_a_copy_that_cannot_wait_for_such_a_message_says_so(s):
     """A quorum queue with a single active consumer refuses basic.get."""
-    with slow_source(single, "quorum", {"x-single-active-consumer": True}) as s:
+    s.fill(s.other, "q", "quorum", [BODY], ONE_CONSUMER)
+    with slow_reads(s.other, 0.7):
         rows = s.run("--from", "--copy", code=75)
-        assert "stopped sending" in rows["messages", "q", "incomplete"]["detail"]
+    assert "the source has 1 messages" in rows["messages", "q", "incomplete"]["detail"]
+
+
+def test_a_stream_that_is_slow_to_begin_arrives_over_amqp(s):
+    s.fill(s.other, "log", "stream", range(3))
+    with slow_reads(s.other, 8, which="1"), s.edited_answers(overview=without_plugin):
+        s.run("--from")
+    assert stream_through(s, s.warren, 99) == [0, 1, 2]
+
+
+def test_a_stream_that_stays_silent_is_incomplete(s):
+    s.fill(s.other, "log", "stream", range(3))
+    with slow_reads(s.other, 8), s.edited_answers(overview=without_plugin):
+        rows = s.run("--from", "-t", "3", code=75)
+    assert "has sent none" in rows["messages", "log", "incomplete"]["detail"]
+
+
+def test_the_way_back_does_not_guess_where_a_silent_stream_ends(s):
+    s.fill(s.other, "log", "stream", [0])
+    s.run("--from")
+    s.fill(s.warren, "log", "stream", [1])
+    with slow_reads(s.other, 8), s.edited_answers(overview=without_plugin):
+        rows = s.run("--to", "-t", "3", code=75)
+    assert "has sent none" in rows["messages", "log", "incomplete"]["detail"]
+
+
+def assert_is_not_taken_for_empty(s):
+    """A cutover refuses earlier, since a node is down."""
+    for options in (), ("--copy",):
+        rows = s.run("--from", "-t", "5", *options, code=75)
+        assert [name for _, name, action in rows if action == "incomplete"] == ["q"]
+
+
+def test_a_queue_of_warren_without_a_majority_does_not_pass_for_empty(single):
+    with Cluster(3) as other, Switch(other, single) as s:
+        s.fill(other, "q", "quorum", [1], {"x-quorum-initial-group-size": 2})
+        members = other.json("n1", "list_queues", "-p", s.vhost, "members")[0]["members"]
+        other.do("kill", max(members).split("@")[0])
+        assert_is_not_taken_for_empty(s)
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("version", ["3.13.7", "4.3"])
+def test_a_queue_of_rabbitmq_that_has_lost_its_leader_does_not_pass_for_empty(single, version):
+    with rabbitmq_cluster(version, 3, ("rabbitmq_management",)) as other, contextlib.ExitStack() as stack:
+        leader, switches = other.members[2], []
+        for arguments in {}, ONE_CONSUMER:
+            switches.append(stack.enter_context(Switch(other, single)))
+            switches[-1].fill(leader, "q", "quorum", [1], {"x-quorum-initial-group-size": 2, **arguments})
+            switches[-1].fill(other, "empty", "quorum", [], arguments)
+        leader.stop()
+        for s in switches:
+            assert_is_not_taken_for_empty(s)

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Frames are read one by one, so that a message's properties are passed on as the bytes that the broker sent.
 #include "node/tools/migrate/source.h"
+#include "node/base/balance.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/base/retry.h"
+#include "node/broker/true_counts.h"
 #include "node/tools/ctl/plan_rows.h"
 #include "node/tools/ctl/target.h"
 #include "node/tools/migrate/listener_proof.h"
@@ -16,6 +19,7 @@
 
 // Requeued messages that are not ready after this long have expired or are delayed.
 enum { RETURN_WAIT_MS = 2000 };
+enum { EMPTY_WAIT_MS = 500 };  // RabbitMQ's count of a stream may lag, so an empty one is read too.
 enum { REPLY_SUCCESS = 200 };
 
 struct consumer_tag {
@@ -209,13 +213,39 @@ void source_close(struct source *s)
 
 struct source_counts source_count(struct source *s)
 {
-    const struct amqp_method request = {AMQP_QUEUE_DECLARE_ID,
-                                        .queue_declare = {.queue = span_str(s->queue), .passive = true}};
+    struct buf arguments = {};
+    table_put_bool(&arguments, TRUE_COUNTS_KEY, true);
+    const struct amqp_method request = {
+        AMQP_QUEUE_DECLARE_ID,
+        .queue_declare = {.queue = span_str(s->queue), .passive = true, .arguments = buf_span(&arguments)}};
     struct amqp_method ok;
-    if (s->failure[0] || !call(s, &request, &ok)) {
+    const bool is_answered = !s->failure[0] && call(s, &request, &ok);
+    buf_deinit(&arguments);
+    if (!is_answered) {
         return (struct source_counts){0};
     }
     return (struct source_counts){ok.queue_declare_ok.message_count, ok.queue_declare_ok.consumer_count};
+}
+
+struct source_counts source_check_empty(struct source *s, const char *vhost)
+{
+    struct source_message message;
+    source_get(s);
+    const enum source_event event = source_next(s, s->address->timeout_ms, &message);
+    if (event == SOURCE_MESSAGE) {
+        source_requeue(s, 0);
+        source_await_ready(s, 1);
+        return (struct source_counts){.ready = max_u32(source_count(s).ready, 1)};
+    }
+    if (event == SOURCE_IDLE) {
+        source_fail(s, "the queue does not answer, and may have lost its majority");
+    } else if (strstr(s->failure, "answered: RESOURCE_LOCKED")) {
+        // A queue with a single active consumer refuses, but only once it has a majority.
+        source_close(s);
+        source_open(s, s->address, vhost, s->queue);
+        return source_count(s);
+    }
+    return (struct source_counts){};
 }
 
 bool source_await_ready(struct source *s, uint32_t ready)
@@ -253,7 +283,7 @@ void source_consume(struct source *s, uint16_t prefetch)
     consume(s, prefetch, span_str(""));
 }
 
-void source_consume_stream(struct source *s, int64_t offset)
+void source_consume_stream(struct source *s, int64_t offset, uint16_t prefetch)
 {
     struct buf arguments = {0};
     if (offset == SOURCE_LAST_CHUNK) {
@@ -261,8 +291,19 @@ void source_consume_stream(struct source *s, int64_t offset)
     } else {
         table_put_i64(&arguments, "x-stream-offset", offset);
     }
-    consume(s, offset == SOURCE_LAST_CHUNK ? 1 : SOURCE_PREFETCH, buf_span(&arguments));
+    consume(s, prefetch, buf_span(&arguments));
     buf_deinit(&arguments);
+}
+
+bool source_await_stream(struct source *s, uint32_t count, bool accepts_silence, struct source_message *out)
+{
+    const enum source_event event = source_next(s, count > 0 ? s->address->timeout_ms : EMPTY_WAIT_MS, out);
+    if (event == SOURCE_IDLE && count > 0 && !accepts_silence) {
+        source_fail(s,
+                    "RabbitMQ counts messages in the stream, but has sent none in time. -t waits longer. If "
+                    "the stream ends in compressed sub-batches, " BALANCE_FLAG " goes on without them");
+    }
+    return event == SOURCE_MESSAGE;
 }
 
 static void send_method(struct source *s, struct amqp_method method)

@@ -65,12 +65,18 @@ struct source_counts {
     uint32_t ready, consumers;
 };
 struct source_counts source_count(struct source *s);
+// RabbitMQ also counts zeros for a quorum queue that has no leader or answers late, where Warren fails. This
+// asks such a queue for a message, for which RabbitMQ does wait, gives that back, and returns the true
+// counts.
+struct source_counts source_check_empty(struct source *s, const char *vhost);
 // Waits for requeued messages. Returns false if the queue has stopped growing before it had `ready` of them.
 bool source_await_ready(struct source *s, uint32_t ready);
 
 void source_consume(struct source *s, uint16_t prefetch);
-// `offset` may be SOURCE_LAST_CHUNK, which delivers a single message.
-void source_consume_stream(struct source *s, int64_t offset);
+void source_consume_stream(struct source *s, int64_t offset, uint16_t prefetch);  // Or SOURCE_LAST_CHUNK.
+// Waits for that consumer's first message, and returns whether it has come. It is due if the stream has a
+// `count`, although AMQP 0-9-1 cannot deliver a compressed sub-batch.
+bool source_await_stream(struct source *s, uint32_t count, bool accepts_silence, struct source_message *out);
 // The answers to these two come from source_next.
 void source_cancel(struct source *s);
 void source_get(struct source *s);

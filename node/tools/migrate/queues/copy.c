@@ -186,9 +186,6 @@ void copy_queue(struct batch *b, struct copy *c, uint32_t ready)
         }
         taken += part.count;
         has_given_up = !uses_get && part.count < wanted;
-        if (has_given_up && b->has_one_consumer && is_going(b) && source_count(b->source).ready > 0) {
-            snprintf(b->failure, sizeof(b->failure), "the source stopped sending before the queue's end");
-        }
         if ((uses_get && part.count == 0) || b->has_one_consumer) {
             break;
         }

@@ -29,7 +29,7 @@ static void counter_close(struct counter *c)
 }
 
 // A queue that has expired at the source is empty. Any other failure is left for a transfer to report.
-static bool is_still_empty(struct migration *m, struct counter *c, json_t *queue)
+static bool is_still_empty(struct migration *m, struct counter *c, json_t *queue, bool is_final)
 {
     const char *vhost = text_at(queue, "vhost");
     if (!c->vhost || c->source.failure[0] || strcmp(c->vhost, vhost) != 0) {
@@ -38,23 +38,23 @@ static bool is_still_empty(struct migration *m, struct counter *c, json_t *queue
         c->vhost = vhost;
     }
     c->source.queue = text_at(queue, "name");
-    const struct source_counts counts = source_count(&c->source);
+    const struct source_counts counts = migration_count(m, &c->source, queue, is_final);
     if (c->source.failure[0]) {
         return source_lacks_queue(&c->source);
     }
     return counts.ready == 0 && counts.consumers == 0;
 }
 
-// Returns whether any queue had to be transferred again.
-static bool recount(struct migration *m, struct queue_outcome *outcomes, bool is_last)
+// Returns whether any queue had to be transferred again. If none had, a pass that `may_end` is the last.
+static bool recount(struct migration *m, struct queue_outcome *outcomes, bool may_end, bool is_last_refill)
 {
     struct counter counter = {0};
     bool has_found = false;
     for (struct queue_outcome *o = outcomes; o < outcomes + json_array_size(m->queues); o++) {
         if (o->is_emptied && !migration_is_fed_by_broker(o->queue) &&
-            (m->is_cut_off || !is_still_empty(m, &counter, o->queue))) {
+            (m->is_cut_off || !is_still_empty(m, &counter, o->queue, may_end))) {
             counter_close(&counter);  // It would miss its heartbeats during a long transfer.
-            o->keeps_filling = is_last;
+            o->keeps_filling = is_last_refill;
             migration_transfer(m, o);
             has_found = true;
         }
@@ -68,7 +68,7 @@ static void await_hidden_messages(struct migration *m, struct queue_outcome *out
 {
     struct unready_wait wait = unready_wait_begin(m);
     while (m->incomplete == 0 && unready_wait_goes_on(m, &wait)) {
-        recount(m, outcomes, false);
+        recount(m, outcomes, false, false);
         m->incomplete += interrupt_is_pending();
     }
 }
@@ -87,7 +87,7 @@ void migration_transfer_all(struct migration *m)
         await_hidden_messages(m, outcomes);
     }
     for (int empty = 0, refills = 0; empty < EMPTY_PASSES && refills <= REFILLS_MAX;) {
-        if (recount(m, outcomes, refills == REFILLS_MAX)) {
+        if (recount(m, outcomes, empty == EMPTY_PASSES - 1, refills == REFILLS_MAX)) {
             empty = 0;
             refills++;
         } else {

@@ -222,6 +222,12 @@ static void copy_unconverted(struct transfer *t, uint32_t ready)
         judge_late_conversion(t, origins->unkept, "a copy has no memory for so many");
     }
     copy_queue(&t->batch, &t->copy, ready);
+    // Messages that were on their way are back once the channel has closed, and those that have expired are
+    // not.
+    const uint32_t left = t->batch.confirmed < ready ? reopen(t).ready : 0;
+    if (left > t->batch.confirmed) {
+        source_fail(&t->source, "the source has %u messages, but stopped sending them", left);
+    }
     if (!t->source.failure[0]) {
         copy_origins_judge(origins, &t->batch);
     }
@@ -530,10 +536,19 @@ static void report_transfer(struct transfer *t, struct queue_outcome *outcome, b
     buf_deinit(&loss);
 }
 
-// The consumers of a closed vhost are on their way out, and return what they hold.
-static struct source_counts count_at_source(struct transfer *t)
+struct source_counts migration_count(struct migration *m, struct source *s, json_t *queue, bool is_final)
 {
-    struct source_counts counts = source_count(&t->source);
+    const struct source_counts counts = source_count(s);
+    const bool is_in_doubt = counts.ready == 0 && counts.consumers == 0 && !s->failure[0] &&
+                             migration_has_type(queue, "quorum") && !migration_remote_is_warren(m);
+    return is_in_doubt && is_final && !m->command->is_dry_run ? source_check_empty(s, text_at(queue, "vhost"))
+                                                              : counts;
+}
+
+// The consumers of a closed vhost are on their way out, and return what they hold.
+static struct source_counts count_at_source(struct transfer *t, bool is_final)
+{
+    struct source_counts counts = migration_count(t->batch.migration, &t->source, t->queue, is_final);
     const uint64_t deadline_ms = client_now_ms() + STARVED_MS;
     for (struct retry retry = {0};
          t->batch.migration->is_closed && !t->batch.reference && counts.consumers > 0;) {
@@ -567,7 +582,7 @@ void migration_transfer(struct migration *m, struct queue_outcome *outcome)
         return;
     }
     source_open(&t.source, &m->address, t.batch.vhost, t.batch.queue);
-    const struct source_counts counts = count_at_source(&t);
+    const struct source_counts counts = count_at_source(&t, t.batch.leaves_messages || outcome->is_emptied);
     if (m->remote && source_lacks_queue(&t.source)) {
         source_close(&t.source);
         return;  // It has expired, or has gone with its last consumer.

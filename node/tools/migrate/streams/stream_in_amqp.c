@@ -3,15 +3,15 @@
 // reads past it, and goes on until the source has no more to send.
 #include "node/mgmt/fields.h"
 #include "node/tools/ctl/interrupt.h"
+#include "node/tools/migrate/losses.h"
 #include "node/tools/migrate/streams/stream_in.h"
 #include "node/tools/migrate/streams/stream_mark.h"
 #include <inttypes.h>
 #include <stdio.h>
 
 enum {
-    FLUSH_MS = 50,   // A batch that is not full waits this long for another message.
-    QUIET_MS = 500,  // After this long without a message, the source is asked whether it has any.
-    FIRST_MESSAGE_MS = 5000,
+    FLUSH_MS = 50,       // A batch that is not full waits this long for another message.
+    QUIET_MS = 500,      // After this long without a message, the source is asked whether it has any.
     GROWING_MS = 10000,  // How long a stream is followed beyond the chunk that was its last.
 };
 
@@ -24,13 +24,13 @@ struct reading {
 
 // Returns the offset of the first message from `start` on, or -1 if there is none that AMQP 0-9-1 can
 // deliver.
-static int64_t find_message(struct batch *b, int64_t start, bool has_messages)
+static int64_t find_message(struct batch *b, int64_t start, uint32_t count)
 {
     struct source *s = b->source;
     struct source_message message;
-    source_consume_stream(s, start);
-    const enum source_event event = source_next(s, has_messages ? FIRST_MESSAGE_MS : QUIET_MS, &message);
-    const int64_t offset = event == SOURCE_MESSAGE ? stream_offset_of(s, &message) : -1;
+    source_consume_stream(s, start, 1);
+    const bool has_come = source_await_stream(s, count, losses_are_accepted(b->migration), &message);
+    const int64_t offset = has_come ? stream_offset_of(s, &message) : -1;
     source_close(s);
     if (!s->failure[0]) {
         source_open(s, s->address, b->vhost, b->queue);
@@ -77,7 +77,7 @@ static void read_past(struct reading *g, int64_t last_chunk)
 {
     struct batch *b = g->in->batch;
     struct source *s = b->source;
-    source_consume_stream(s, g->next);
+    source_consume_stream(s, g->next, SOURCE_PREFETCH);
     uint32_t quiet_ms = 0;
     uint64_t behind_at_ms = client_now_ms();
     // The source is asked after the first quiet period, so the second begins when it has seen every ack.
@@ -120,7 +120,7 @@ static void check_start(struct stream_in *in)
     }
     source_close(s);
     source_open(s, s->address, b->vhost, b->queue);
-    const int64_t there = find_message(b, 0, true);
+    const int64_t there = find_message(b, 0, 1);
     stream_in_note_removal(in, there >= 0 && there < here ? (uint64_t)(here - there) : 0);
 }
 
@@ -128,7 +128,7 @@ void stream_in_copy_messages(struct stream_in *in, struct source_counts counts)
 {
     const int64_t first = (int64_t)in->here.notes[NOTE_REMOTE_END];
     struct reading g = {.in = in, .next = first, .end = (int64_t)in->here.end};
-    const int64_t last_chunk = find_message(in->batch, SOURCE_LAST_CHUNK, counts.ready > 0);
+    const int64_t last_chunk = find_message(in->batch, SOURCE_LAST_CHUNK, counts.ready);
     in->batch->expected = last_chunk >= first && first > 0 ? (uint64_t)(last_chunk - first) : counts.ready;
     read_past(&g, last_chunk);
     if (in->keeps_offsets && g.next > first) {

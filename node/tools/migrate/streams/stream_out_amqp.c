@@ -2,11 +2,12 @@
 // The copy over AMQP 0-9-1. It goes on behind the last message that has a mark (stream_mark.h).
 #include "node/base/minmax.h"
 #include "node/mgmt/fields.h"
+#include "node/tools/migrate/losses.h"
 #include "node/tools/migrate/queues/sink.h"
 #include "node/tools/migrate/streams/stream_mark.h"
 #include "node/tools/migrate/streams/stream_out.h"
 
-enum { QUIET_MS = 500, FIRST_MESSAGE_MS = 5000 };
+enum { QUIET_MS = 500 };
 
 struct writing {
     struct stream_out *out;
@@ -16,10 +17,10 @@ struct writing {
     struct buf properties;
 };
 
-// The round trip tells the end of the stream from a broker that is slow.
-static bool read_next(struct source *s, uint32_t wait_ms, struct source_message *out)
+// The broker has read the chunk as a whole. After the round trip it has also seen every acknowledgement.
+static bool read_next(struct source *s, struct source_message *out)
 {
-    if (source_next(s, wait_ms, out) == SOURCE_MESSAGE) {
+    if (source_next(s, QUIET_MS, out) == SOURCE_MESSAGE) {
         return true;
     }
     source_count(s);
@@ -31,13 +32,15 @@ static void find_start(struct writing *g)
 {
     struct stream_out *o = g->out;
     struct source *s = &g->sink.link;
-    bool has_messages = source_count(s).ready > 0;
-    uint32_t wait_ms = has_messages ? FIRST_MESSAGE_MS : QUIET_MS;
+    const uint32_t count = source_count(s).ready;
+    struct source_message message;
+    source_consume_stream(s, SOURCE_LAST_CHUNK, SOURCE_PREFETCH);
+    bool has_come =
+        source_await_stream(s, count, losses_are_accepted(o->migration), &message) || read_next(s, &message);
+    const bool has_messages = has_come || count > 0;
     const uint64_t deadline_ms = client_now_ms() + s->address->timeout_ms;
     uint64_t marked = 0, remote_end = 0;
-    source_consume_stream(s, SOURCE_LAST_CHUNK);
-    for (struct source_message message; read_next(s, wait_ms, &message); wait_ms = QUIET_MS) {
-        has_messages = true;
+    for (; has_come; has_come = read_next(s, &message)) {
         marked = (uint64_t)(stream_mark_read(message.record.properties, o->here.extent) + 1);
         remote_end = (uint64_t)(stream_offset_of(s, &message) + 1);
         source_ack(s, message.tag, false);
