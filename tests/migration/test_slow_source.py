@@ -6,7 +6,7 @@ import pytest
 
 from injection import injected_in_process, needs_strace
 from real_rabbitmq import rabbitmq_cluster
-from switch import Switch, without_plugin
+from switch import Switch, delete, lone_broker, without_plugin
 from waiting import LIMIT_S
 from warren import Cluster
 
@@ -128,3 +128,27 @@ def test_a_queue_of_rabbitmq_that_has_lost_its_leader_does_not_pass_for_empty(si
         leader.stop()
         for s in switches:
             assert_is_not_taken_for_empty(s)
+            delete(single, "queues", s.vhost, "q")
+            assert ("queues", "q", "keep") in s.run("--to", "--overwrite", "-t", "5")
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("version", ["3.13.7", "4.3"])
+def test_a_queue_of_rabbitmq_whose_counts_are_late_arrives_in_its_order(single, version):
+    """The counts are made to fail as they do after 250 ms, while the queue goes on serving."""
+    with lone_broker(version) as other:
+        other.rabbitmqctl("eval", """
+            {ok, {_, [{abstract_code, {_, Forms}}]}} =
+                beam_lib:chunks(code:which(rabbit_fifo_client), [abstract_code]),
+            Late = {clause, 0, [{var, 0, '_'}, {var, 0, '_'}], [], [erl_parse:abstract({timeout, late})]},
+            {ok, Module, Code} = compile:forms(
+                [case Form of {function, At, stat, 2, _} -> {function, At, stat, 2, [Late]}; _ -> Form end
+                 || Form <- Forms]),
+            {module, _} = code:load_binary(Module, "late", Code).""")
+        for options in (), ("--copy",), ("--cutover",):
+            with Switch(other, single) as s:
+                s.fill(other, "q", "quorum", range(5))
+                with s.channel(other) as channel:
+                    assert channel.queue_declare("q", passive=True).method.message_count == 0
+                s.run("--from", *options)
+                assert s.numbers(single, "q") == list(range(5))

@@ -6,7 +6,6 @@
 #include "node/tools/ctl/import_plan.h"
 #include "node/tools/ctl/plan_rows.h"
 #include "node/tools/migrate/address.h"
-#include "node/tools/migrate/source.h"
 
 // The references under which this program notes its progress in a stream begin with this.
 #define REFERENCE_PREFIX "warren-migrate"
@@ -163,8 +162,6 @@ bool migration_is_stream(json_t *queue);
 // Moves the messages of one queue, or copies those of a stream, and reports the result. A dry run counts
 // them.
 void migration_transfer(struct migration *m, struct queue_outcome *outcome);
-// Counts the queue that `s` is open on. No later count follows one that `is_final`, so a zero is checked.
-struct source_counts migration_count(struct migration *m, struct source *s, json_t *queue, bool is_final);
 
 // ---- passes.c ----
 

@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Frames are read one by one, so that a message's properties are passed on as the bytes that the broker sent.
 #include "node/tools/migrate/source.h"
-#include "node/base/balance.h"
 #include "node/base/mem.h"
-#include "node/base/minmax.h"
 #include "node/base/retry.h"
 #include "node/broker/true_counts.h"
 #include "node/tools/ctl/plan_rows.h"
@@ -65,6 +63,11 @@ void source_fail_by_method(struct source *s, const struct amqp_method *method)
 bool source_lacks_queue(const struct source *s)
 {
     return strstr(s->failure, "answered: NOT_FOUND - no queue ") != NULL;
+}
+
+bool source_is_locked_out(const struct source *s)
+{
+    return strstr(s->failure, "answered: RESOURCE_LOCKED") != NULL;
 }
 
 static bool call(struct source *s, const struct amqp_method *request, struct amqp_method *answer)
@@ -227,27 +230,6 @@ struct source_counts source_count(struct source *s)
     return (struct source_counts){ok.queue_declare_ok.message_count, ok.queue_declare_ok.consumer_count};
 }
 
-struct source_counts source_check_empty(struct source *s, const char *vhost)
-{
-    struct source_message message;
-    source_get(s);
-    const enum source_event event = source_next(s, s->address->timeout_ms, &message);
-    if (event == SOURCE_MESSAGE) {
-        source_requeue(s, 0);
-        source_await_ready(s, 1);
-        return (struct source_counts){.ready = max_u32(source_count(s).ready, 1)};
-    }
-    if (event == SOURCE_IDLE) {
-        source_fail(s, "the queue does not answer, and may have lost its majority");
-    } else if (strstr(s->failure, "answered: RESOURCE_LOCKED")) {
-        // A queue with a single active consumer refuses, but only once it has a majority.
-        source_close(s);
-        source_open(s, s->address, vhost, s->queue);
-        return source_count(s);
-    }
-    return (struct source_counts){};
-}
-
 bool source_await_ready(struct source *s, uint32_t ready)
 {
     uint32_t seen = 0;
@@ -295,13 +277,13 @@ void source_consume_stream(struct source *s, int64_t offset, uint16_t prefetch)
     buf_deinit(&arguments);
 }
 
-bool source_await_stream(struct source *s, uint32_t count, bool accepts_silence, struct source_message *out)
+bool source_await_stream(struct source *s, uint32_t count, struct source_message *out)
 {
     const enum source_event event = source_next(s, count > 0 ? s->address->timeout_ms : EMPTY_WAIT_MS, out);
-    if (event == SOURCE_IDLE && count > 0 && !accepts_silence) {
+    if (event == SOURCE_IDLE && count > 0) {
         source_fail(s,
                     "RabbitMQ counts messages in the stream, but has sent none in time. -t waits longer. If "
-                    "the stream ends in compressed sub-batches, " BALANCE_FLAG " goes on without them");
+                    "it ends in compressed sub-batches, use the stream protocol, or publish a plain message");
     }
     return event == SOURCE_MESSAGE;
 }
@@ -435,7 +417,8 @@ enum source_event source_next(struct source *s, uint32_t wait_ms, struct source_
             (struct source_message){.tag = delivered->delivery_tag, .is_redelivered = delivered->redelivered};
         return read_content(s, delivered->exchange, delivered->routing_key, &out->record);
     case AMQP_BASIC_GET_OK_ID:
-        *out = (struct source_message){.tag = got->delivery_tag, .is_redelivered = got->redelivered};
+        *out = (struct source_message){
+            .tag = got->delivery_tag, .is_redelivered = got->redelivered, .behind = got->message_count};
         return read_content(s, got->exchange, got->routing_key, &out->record);
     case AMQP_BASIC_CANCEL_OK_ID:
         s->is_consuming = s->is_cancelling = false;

@@ -32,6 +32,7 @@ struct source_message {
     struct load_record record;
     uint64_t tag;
     bool is_redelivered;
+    uint32_t behind;  // After a get, the ready messages that the queue still has.
 };
 
 enum source_event {
@@ -60,23 +61,20 @@ void source_publish(struct source *s, struct amqp_basic_publish method, struct s
 void source_try_publish(struct source *s, struct amqp_basic_publish method, struct span body);
 void source_fail_by_method(struct source *s, const struct amqp_method *method);  // It was not expected.
 bool source_lacks_queue(const struct source *s);  // The failure says that there is no such queue.
+bool source_is_locked_out(const struct source *s);
 
 struct source_counts {
     uint32_t ready, consumers;
 };
 struct source_counts source_count(struct source *s);
-// RabbitMQ also counts zeros for a quorum queue that has no leader or answers late, where Warren fails. This
-// asks such a queue for a message, for which RabbitMQ does wait, gives that back, and returns the true
-// counts.
-struct source_counts source_check_empty(struct source *s, const char *vhost);
 // Waits for requeued messages. Returns false if the queue has stopped growing before it had `ready` of them.
 bool source_await_ready(struct source *s, uint32_t ready);
 
 void source_consume(struct source *s, uint16_t prefetch);
 void source_consume_stream(struct source *s, int64_t offset, uint16_t prefetch);  // Or SOURCE_LAST_CHUNK.
 // Waits for that consumer's first message, and returns whether it has come. It is due if the stream has a
-// `count`, although AMQP 0-9-1 cannot deliver a compressed sub-batch.
-bool source_await_stream(struct source *s, uint32_t count, bool accepts_silence, struct source_message *out);
+// `count`.
+bool source_await_stream(struct source *s, uint32_t count, struct source_message *out);
 // The answers to these two come from source_next.
 void source_cancel(struct source *s);
 void source_get(struct source *s);

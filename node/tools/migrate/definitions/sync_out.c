@@ -10,8 +10,8 @@
 #include "node/tools/migrate/definitions/typed_bindings.h"
 #include "node/tools/migrate/http.h"
 #include "node/tools/migrate/queues/backlog_fit.h"
+#include "node/tools/migrate/queues/counting.h"
 #include "node/tools/migrate/queues/differences.h"
-#include "node/tools/migrate/source.h"
 
 struct outward {
     struct sync sync;
@@ -40,7 +40,7 @@ static bool is_in_use(struct migration *m, json_t *queue)
     }
     struct source source;
     source_open(&source, &m->address, text_at(queue, "vhost"), text_at(queue, "name"));
-    const struct source_counts counts = source_count(&source);
+    const struct source_counts counts = counting_confirm(m, &source, queue);
     source_close(&source);
     // The count of a stream may be out of date.
     return source.failure[0] || counts.ready > 0 || counts.consumers > 0 || migration_is_stream(queue);

@@ -4,8 +4,7 @@
 #include "node/base/mem.h"
 #include "node/tools/ctl/interrupt.h"
 #include "node/tools/migrate/cutover/unready_messages.h"
-#include "node/tools/migrate/migration.h"
-#include "node/tools/migrate/source.h"
+#include "node/tools/migrate/queues/counting.h"
 #include <stdlib.h>
 
 enum {
@@ -38,7 +37,8 @@ static bool is_still_empty(struct migration *m, struct counter *c, json_t *queue
         c->vhost = vhost;
     }
     c->source.queue = text_at(queue, "name");
-    const struct source_counts counts = migration_count(m, &c->source, queue, is_final);
+    const struct source_counts counts =
+        is_final ? counting_confirm(m, &c->source, queue) : source_count(&c->source);
     if (c->source.failure[0]) {
         return source_lacks_queue(&c->source);
     }

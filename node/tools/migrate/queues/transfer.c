@@ -14,6 +14,7 @@
 #include "node/tools/migrate/queues/backlog_fit.h"
 #include "node/tools/migrate/queues/conversion.h"
 #include "node/tools/migrate/queues/copy.h"
+#include "node/tools/migrate/queues/counting.h"
 #include "node/tools/migrate/queues/expiry.h"
 #include "node/tools/migrate/queues/survey.h"
 #include "node/tools/migrate/queues/window.h"
@@ -536,19 +537,11 @@ static void report_transfer(struct transfer *t, struct queue_outcome *outcome, b
     buf_deinit(&loss);
 }
 
-struct source_counts migration_count(struct migration *m, struct source *s, json_t *queue, bool is_final)
-{
-    const struct source_counts counts = source_count(s);
-    const bool is_in_doubt = counts.ready == 0 && counts.consumers == 0 && !s->failure[0] &&
-                             migration_has_type(queue, "quorum") && !migration_remote_is_warren(m);
-    return is_in_doubt && is_final && !m->command->is_dry_run ? source_check_empty(s, text_at(queue, "vhost"))
-                                                              : counts;
-}
-
 // The consumers of a closed vhost are on their way out, and return what they hold.
 static struct source_counts count_at_source(struct transfer *t, bool is_final)
 {
-    struct source_counts counts = migration_count(t->batch.migration, &t->source, t->queue, is_final);
+    struct source_counts counts =
+        is_final ? counting_confirm(t->batch.migration, &t->source, t->queue) : source_count(&t->source);
     const uint64_t deadline_ms = client_now_ms() + STARVED_MS;
     for (struct retry retry = {0};
          t->batch.migration->is_closed && !t->batch.reference && counts.consumers > 0;) {
@@ -582,7 +575,9 @@ void migration_transfer(struct migration *m, struct queue_outcome *outcome)
         return;
     }
     source_open(&t.source, &m->address, t.batch.vhost, t.batch.queue);
-    const struct source_counts counts = count_at_source(&t, t.batch.leaves_messages || outcome->is_emptied);
+    // For other transfers, the last pass of passes.c confirms that the queue is empty.
+    const bool is_final = t.batch.leaves_messages || migration_is_fed_by_broker(queue) || outcome->is_emptied;
+    const struct source_counts counts = count_at_source(&t, is_final);
     if (m->remote && source_lacks_queue(&t.source)) {
         source_close(&t.source);
         return;  // It has expired, or has gone with its last consumer.

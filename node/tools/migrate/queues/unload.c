@@ -9,6 +9,7 @@
 #include "node/tools/ctl/interrupt.h"
 #include "node/tools/migrate/http.h"
 #include "node/tools/migrate/queues/backlog_fit.h"
+#include "node/tools/migrate/queues/counting.h"
 #include "node/tools/migrate/queues/expiry.h"
 #include "node/tools/migrate/streams/stream_out.h"
 #include <stdlib.h>
@@ -144,10 +145,22 @@ static size_t move_batch(struct migration *m, struct sink *k, json_t *queue, uin
     return confirmed.count;
 }
 
-static void move_backlog(struct migration *m, struct sink *k, struct unloading *u,
-                         const struct queue_backlog *backlog)
+// Returns the length of RabbitMQ's queue, or 0 if no limit can drop its head.
+static uint64_t count_droppable(struct migration *m, struct source *s, json_t *queue)
 {
-    const uint64_t ready = source_count(&k->link).ready;
+    const struct queue_limits limits = migration_remote_limits(m, queue);
+    if (!limits.drops_head || (limits.max_length < 0 && limits.max_bytes < 0)) {
+        return 0;
+    }
+    source_open(s, &m->address, text_at(queue, "vhost"), text_at(queue, "name"));
+    const uint64_t ready = counting_confirm(m, s, queue).ready;
+    source_close(s);
+    return ready;
+}
+
+static void move_backlog(struct migration *m, struct sink *k, struct unloading *u,
+                         const struct queue_backlog *backlog, uint64_t ready)
+{
     uint64_t end = u->moved + backlog->ready;
     const struct queue_limits limits = migration_remote_limits(m, u->queue);
     const bool is_too_long =
@@ -184,10 +197,13 @@ static void move_queue(struct migration *m, struct unloading *u, json_t *routes)
             // If this fails, so does the move.
             json_decref(http_import(&m->address, json_pack("{s:[O]}", "queues", u->queue)));
         }
-        sink_open(&sink, &m->address, u->queue, routes);
-        sink_keep_encodings(&sink, m);
-        move_backlog(m, &sink, u, &count.backlog);
-        sink_close(&sink);
+        const uint64_t ready = count_droppable(m, &sink.link, u->queue);
+        if (!sink.link.failure[0]) {
+            sink_open(&sink, &m->address, u->queue, routes);
+            sink_keep_encodings(&sink, m);
+            move_backlog(m, &sink, u, &count.backlog, ready);
+            sink_close(&sink);
+        }
     }
     m->is_cut_off |= sink.link.is_unreachable;
     u->failure = sink.link.failure[0] ? json_text(sink.link.failure) : NULL;

@@ -3,7 +3,6 @@
 // reads past it, and goes on until the source has no more to send.
 #include "node/mgmt/fields.h"
 #include "node/tools/ctl/interrupt.h"
-#include "node/tools/migrate/losses.h"
 #include "node/tools/migrate/streams/stream_in.h"
 #include "node/tools/migrate/streams/stream_mark.h"
 #include <inttypes.h>
@@ -22,15 +21,13 @@ struct reading {
     int64_t gaps;  // The offsets that the source has left out between two messages.
 };
 
-// Returns the offset of the first message from `start` on, or -1 if there is none that AMQP 0-9-1 can
-// deliver.
+// Returns the offset of the first message from `start` on, or -1.
 static int64_t find_message(struct batch *b, int64_t start, uint32_t count)
 {
     struct source *s = b->source;
     struct source_message message;
     source_consume_stream(s, start, 1);
-    const bool has_come = source_await_stream(s, count, losses_are_accepted(b->migration), &message);
-    const int64_t offset = has_come ? stream_offset_of(s, &message) : -1;
+    const int64_t offset = source_await_stream(s, count, &message) ? stream_offset_of(s, &message) : -1;
     source_close(s);
     if (!s->failure[0]) {
         source_open(s, s->address, b->vhost, b->queue);
@@ -107,7 +104,7 @@ static void read_past(struct reading *g, int64_t last_chunk)
     }
 }
 
-static void check_start(struct stream_in *in)
+static void check_start(struct stream_in *in, uint32_t count)
 {
     struct batch *b = in->batch;
     struct source *s = b->source;
@@ -120,7 +117,7 @@ static void check_start(struct stream_in *in)
     }
     source_close(s);
     source_open(s, s->address, b->vhost, b->queue);
-    const int64_t there = find_message(b, 0, 1);
+    const int64_t there = find_message(b, 0, count);
     stream_in_note_removal(in, there >= 0 && there < here ? (uint64_t)(here - there) : 0);
 }
 
@@ -136,7 +133,7 @@ void stream_in_copy_messages(struct stream_in *in, struct source_counts counts)
     }
     if (in->keeps_offsets && !in->batch->source->failure[0] &&
         stream_in_may_outgrow(in->batch->migration, in->stream)) {
-        check_start(in);
+        check_start(in, counts.ready);
     }
     const size_t len = strlen(in->note);
     if (g.gaps > 0) {

@@ -2,7 +2,6 @@
 // The copy over AMQP 0-9-1. It goes on behind the last message that has a mark (stream_mark.h).
 #include "node/base/minmax.h"
 #include "node/mgmt/fields.h"
-#include "node/tools/migrate/losses.h"
 #include "node/tools/migrate/queues/sink.h"
 #include "node/tools/migrate/streams/stream_mark.h"
 #include "node/tools/migrate/streams/stream_out.h"
@@ -17,7 +16,7 @@ struct writing {
     struct buf properties;
 };
 
-// The broker has read the chunk as a whole. After the round trip it has also seen every acknowledgement.
+// RabbitMQ reads a stream in the channel's process, so the round trip stays behind the rest of the chunk.
 static bool read_next(struct source *s, struct source_message *out)
 {
     if (source_next(s, QUIET_MS, out) == SOURCE_MESSAGE) {
@@ -35,12 +34,10 @@ static void find_start(struct writing *g)
     const uint32_t count = source_count(s).ready;
     struct source_message message;
     source_consume_stream(s, SOURCE_LAST_CHUNK, SOURCE_PREFETCH);
-    bool has_come =
-        source_await_stream(s, count, losses_are_accepted(o->migration), &message) || read_next(s, &message);
-    const bool has_messages = has_come || count > 0;
+    const bool has_messages = source_await_stream(s, count, &message) || read_next(s, &message);
     const uint64_t deadline_ms = client_now_ms() + s->address->timeout_ms;
     uint64_t marked = 0, remote_end = 0;
-    for (; has_come; has_come = read_next(s, &message)) {
+    for (bool has_come = has_messages; has_come; has_come = read_next(s, &message)) {
         marked = (uint64_t)(stream_mark_read(message.record.properties, o->here.extent) + 1);
         remote_end = (uint64_t)(stream_offset_of(s, &message) + 1);
         source_ack(s, message.tag, false);
