@@ -373,9 +373,9 @@ exec '{build}/warren' "$@"
 def test_it_waits_for_a_replica_that_is_catching_up():
     with Cluster(3, SMALL_WAL) as cluster:
         cluster.declare("n1", "orders")
-        with slowly_catching_up(Backlog(cluster, "orders"), 64):
+        with slowly_catching_up(Backlog(cluster, "orders"), 64, sync_s=0.6):
             wait_until(lambda: "MB left" in cluster.json("n2", "restart_check").get("reason", ""), "a lag")
-            assert "replicas of 1 queue are catching up" in refusal(cluster, "-t", "2")
+            assert "replicas of 1 queue are catching up" in refusal(cluster, "-t", "10")
             assert restarts(cluster) == [0, 0, 0]
         cluster.ctl("n1", *ROLLING_RESTART)
         assert restarts(cluster) == [1, 1, 1]
