@@ -39,7 +39,7 @@ static enum rc plain_writev(struct transport *t, const struct iovec *iov, int co
 {
     assert(count > 0);
     assert(count <= TRANSPORT_IOV_MAX);
-    struct msghdr m = {.msg_iov = (struct iovec *)iov, .msg_iovlen = (size_t)count};
+    struct msghdr m = {.msg_iov = (struct iovec *)iov, .msg_iovlen = (uint16_t)count};  // An int in musl.
     ssize_t n;
     do {
         n = sendmsg(t->fd, &m, MSG_NOSIGNAL);

@@ -92,9 +92,13 @@ def test_the_sources_compile_with_musl_and_use_nothing_that_it_lacks(tmp_path):
     archives = make_variable("ARCHIVES", f"B={tmp_path}").split() + [f"{tmp_path}/lib/gen.a"]
     objects = [f"{tmp_path}/obj/node/{name}.o" for name in ("server/main", "tools/ctl/warrenctl",
                                                             "tools/migrate/main")]
-    run("make", "-s", JOBS, f"B={tmp_path}", f"CC=clang-22 --target={musl_triplet}", "OPT=-O1",
-        f"CPPFLAGS=-nostdlibinc -isystem /usr/include/{musl_triplet} -idirafter /usr/include "
-        f"-idirafter /usr/include/{triplet}", *archives, *objects)
+    # musl dropped this line in 1.2.5. In C23 it contradicts musl's own libgen.h.
+    header = Path(f"/usr/include/{musl_triplet}/string.h").read_text().replace("char *basename();", "")
+    (tmp_path / "include").mkdir()
+    (tmp_path / "include/string.h").write_text(header)
+    run("make", "-sk", JOBS, f"B={tmp_path}", f"CC=clang-22 --target={musl_triplet}", "OPT=-O1",
+        f"CPPFLAGS=-nostdlibinc -isystem {tmp_path}/include -isystem /usr/include/{musl_triplet} "
+        f"-idirafter /usr/include -idirafter /usr/include/{triplet}", *archives, *objects)
     flags = " ".join(make_variable(f"{name}_LIBS") for name in ("PKG", "MIGRATE", "TERMINAL")).split()
     # Some files with the plain name are linker scripts.
     libraries = [path for flag in flags for path in glob.glob(f"/usr/lib/{triplet}/lib{flag[2:]}.so*")]
