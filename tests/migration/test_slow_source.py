@@ -102,7 +102,6 @@ def test_the_way_back_does_not_guess_where_a_silent_stream_ends(s):
 
 
 def assert_is_not_taken_for_empty(s):
-    """A cutover refuses earlier, since a node is down."""
     for options in (), ("--copy",):
         rows = s.run("--from", "-t", "5", *options, code=75)
         assert [name for _, name, action in rows if action == "incomplete"] == ["q"]
@@ -134,16 +133,16 @@ def test_a_queue_of_rabbitmq_that_has_lost_its_leader_does_not_pass_for_empty(si
 
 @pytest.mark.alone
 @pytest.mark.parametrize("version", ["3.13.7", "4.3"])
-def test_a_queue_of_rabbitmq_whose_counts_are_late_arrives_in_its_order(single, version):
-    """The counts are made to fail as they do after 250 ms, while the queue goes on serving."""
+def test_a_queue_of_rabbitmq_whose_counts_are_late_arrives_in_its_order_or_is_incomplete(single, version):
+    """The counts are made to time out, while the queue goes on serving."""
     with lone_broker(version) as other:
         other.rabbitmqctl("eval", """
             {ok, {_, [{abstract_code, {_, Forms}}]}} =
                 beam_lib:chunks(code:which(rabbit_fifo_client), [abstract_code]),
-            Late = {clause, 0, [{var, 0, '_'}, {var, 0, '_'}], [], [erl_parse:abstract({timeout, late})]},
+            {ok, Tokens, _} = erl_scan:string("stat(_, Limit) -> timer:sleep(Limit), {timeout, late}."),
+            {ok, Late} = erl_parse:parse_form(Tokens),
             {ok, Module, Code} = compile:forms(
-                [case Form of {function, At, stat, 2, _} -> {function, At, stat, 2, [Late]}; _ -> Form end
-                 || Form <- Forms]),
+                [case Form of {function, _, stat, 2, _} -> Late; _ -> Form end || Form <- Forms]),
             {module, _} = code:load_binary(Module, "late", Code).""")
         for options in (), ("--copy",), ("--cutover",):
             with Switch(other, single) as s:
@@ -152,3 +151,6 @@ def test_a_queue_of_rabbitmq_whose_counts_are_late_arrives_in_its_order(single, 
                     assert channel.queue_declare("q", passive=True).method.message_count == 0
                 s.run("--from", *options)
                 assert s.numbers(single, "q") == list(range(5))
+        with Switch(other, single) as s:
+            s.fill(other, "q", "quorum", range(5), ONE_CONSUMER)
+            assert_is_not_taken_for_empty(s)

@@ -225,9 +225,12 @@ static void copy_unconverted(struct transfer *t, uint32_t ready)
     copy_queue(&t->batch, &t->copy, ready);
     // Messages that were on their way are back once the channel has closed, and those that have expired are
     // not.
-    const uint32_t left = t->batch.confirmed < ready ? reopen(t).ready : 0;
-    if (left > t->batch.confirmed) {
-        source_fail(&t->source, "the source has %u messages, but stopped sending them", left);
+    if (t->batch.confirmed < ready) {
+        reopen(t);
+        const uint32_t left = counting_confirm(t->batch.migration, &t->source, t->queue).ready;
+        if (left > t->batch.confirmed) {
+            source_fail(&t->source, "the source has %u messages, but stopped sending them", left);
+        }
     }
     if (!t->source.failure[0]) {
         copy_origins_judge(origins, &t->batch);
