@@ -7,8 +7,9 @@
 
 struct broker;
 
-// Call before the metadata is loaded. A replica of a replicated queue that the stored metadata names, and of
-// which nothing is on the disk, is then not started. Nor is any replica whose log is in doubt.
+// Call before the metadata is loaded. A replica of a replicated queue of which nothing is on the disk is then
+// not started, since a record that arrives as a change may be one that is applied again. The exception is a
+// record that names this run of the node as the first leader. No replica whose log is in doubt is started.
 void broker_hold_blank_replicas(struct broker *b);
 // Call once a read barrier has passed. Starts those replicas that the records still name.
 void broker_start_held_replicas(struct broker *b);

@@ -188,7 +188,7 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new, uint64
     // After a crash the record may be applied again with no log left, so only one run of the node is the first leader.
     spec.is_first_leader = spec.campaign_at_once && first_leader_incarnation != 0 &&
                            first_leader_incarnation == queue_node_incarnation(c->queues, c->node_id);
-    if (b->holds_blank_replicas && !b->is_loaded && !spec.recovered && queue_is_replicated(q->pub.target)) {
+    if (b->holds_blank_replicas && !spec.is_first_leader && !spec.recovered && queue_is_replicated(q->pub.target)) {
         map_put(&b->held_replicas, group, q);
         return;
     }

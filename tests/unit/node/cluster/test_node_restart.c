@@ -51,10 +51,37 @@ START_TEST(a_deleted_replica_does_not_come_back_blank_and_vote)
 }
 END_TEST
 
+// The same if the store has fallen back to before the queue's declaration. Node 3 has the deletion without
+// knowing that it is committed, so as the next leader it has the others apply the declaration alone.
+START_TEST(a_deleted_replica_does_not_come_back_when_its_record_is_applied_again)
+{
+    enum { SYNC_MS = 40 };
+    start_nodes((uint64_t)_i);
+    wait_ms(1000);
+    declare_quorum_queue(3);
+    wait_ms(500);
+    world_set_delays(world, SYNC_MS * SIM_MS, 200 * SIM_US);
+    ck_assert(world_slow_disk(world, 2, 5 * SIM_S, 5 * SIM_S));  // It stays alive, but cannot lead.
+    ck_assert(world_slow_disk(world, 1, 2 * SYNC_MS * SIM_MS, 2 * SYNC_MS * SIM_MS));  // It commits last.
+    world_command(world, 1, world_request("delete_queue", "q", NULL), NULL, NULL);
+    wait_ms(2 * SYNC_MS);
+    ck_assert(world_inject(world, WORLD_CUT_OFF, 3, 0, 400 * SIM_MS));
+    wait_ms(300);
+    ck_assert(world_inject(world, WORLD_KILL, 1, 0, SIM_MS));
+    while (world_metadata_leader(world) == 0) {
+        wait_ms(1);
+    }
+    ck_assert(world_slow_disk(world, 3, 2 * SIM_S, 2 * SIM_S));  // That delays its first commit.
+    wait_ms(20000);
+    end_nodes();  // This reports a follower that has lost what it had acknowledged.
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("node_restart");
     tcase_set_timeout(tests, 60);
     tcase_add_loop_test(tests, a_deleted_replica_does_not_come_back_blank_and_vote, 1, 13);
+    tcase_add_loop_test(tests, a_deleted_replica_does_not_come_back_when_its_record_is_applied_again, 1, 9);
     return suite_run("node_restart", tests);
 }
