@@ -680,6 +680,7 @@ struct host *host_create(const struct host_config *config)
     h->config = *config;
     rng_seed(&h->rng, config->rng_seed);
     h->snap_sends_max = HOST_SNAPSHOT_SENDS;
+    h->snap_piece_bytes = HOST_SNAPSHOT_PIECE;
     h->lease_wait_until = config->uses_leases ? clock_mono_ns(config->clock) + CONSENSUS_LEASE_WAIT_NS : 0;
     h->upcalls = (struct net_upcalls){
         .frame = on_frame, .reset = on_reset, .writable = on_writable, .node_state = on_node_state, .ctx = h};

@@ -354,6 +354,7 @@ struct host {
     struct list snap_receives;  // struct snap_receive.
     uint32_t snap_sends_count;  // Those that have not ended.
     uint32_t snap_sends_max;  // HOST_SNAPSHOT_SENDS, unless a test lowers it.
+    uint32_t snap_piece_bytes;  // HOST_SNAPSHOT_PIECE, likewise.
     bool has_new_transfers;     // They have not had a turn yet.
     uint64_t snap_queued_bytes;  // Of pieces that were received and are not written.
     struct file_sweep sweep;

@@ -227,7 +227,7 @@ static void send_seek(struct snap_send *s, uint64_t position)
     } else {
         piece_drop(h, &s->ahead);
         const uint64_t bytes = glog_snapshot_bytes_from(s->group->log, position);
-        s->is_small = bytes <= HOST_SNAPSHOT_PIECE || glog_is_thinly_spread(s->group->log, position);
+        s->is_small = bytes <= h->snap_piece_bytes || glog_is_thinly_spread(s->group->log, position);
         set_unread(s, position);
     }
     piece_drop(h, &s->piece);
@@ -342,7 +342,7 @@ void transfer_read(struct snap_send *s, bool prefetches)
                                           .position = s->unread,
                                           .through = s->extent.through,
                                           .prefetches = prefetches,
-                                          .bytes_max = HOST_SNAPSHOT_PIECE,
+                                          .bytes_max = s->group->host->snap_piece_bytes,
                                           .done = send_read_done,
                                           .owner = s};
     s->read_from = s->unread;

@@ -2,6 +2,7 @@
 // The simulator's backlogs are too small and too short-lived to be sorted or received in parts, so most
 // stores get lower thresholds.
 #pragma once
+#include "consensus/host/host_core.h"
 #include "consensus/store/core.h"
 
 enum sim_layout { SIM_LAYOUT_USUAL, SIM_LAYOUT_SORTS_AT_FLUSH, SIM_LAYOUT_SORTS_LATER, SIM_LAYOUTS };
@@ -20,4 +21,11 @@ static inline void sim_layout_apply(struct store *store, enum sim_layout layout)
         store->sorting.gain_min = 0;
         store->sorting.waiting_files_max = 0;
     }
+}
+
+// Likewise, few snapshots would have a second piece, which the sender reads while the first is on its way.
+static inline void sim_layout_set_pieces(struct host *host, uint64_t seed)
+{
+    static const uint32_t sizes[] = {HOST_SNAPSHOT_PIECE, 2048, 1024, 512};
+    host->snap_piece_bytes = sizes[hash_u64(seed) % (sizeof(sizes) / sizeof(sizes[0]))];
 }
