@@ -7,9 +7,10 @@
 
 struct broker;
 
-// Call before the metadata is loaded. A replica of a replicated queue of which nothing is on the disk is then
-// not started, since a record that arrives as a change may be one that is applied again. The exception is a
-// record that names this run of the node as the first leader. No replica whose log is in doubt is started.
+// Call before the metadata is loaded. No replica of a durable queue is then started whose log is in doubt, or
+// of which nothing is on the disk. A change may be one that is applied again, and a record with one replica
+// may have had more since. Only a record that names this run of the node as the first leader is surely new.
 void broker_hold_blank_replicas(struct broker *b);
+bool broker_holds_blank_replicas(const struct broker *b);
 // Call once a read barrier has passed. Starts those replicas that the records still name.
 void broker_start_held_replicas(struct broker *b);

@@ -188,7 +188,7 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new, uint64
     // After a crash the record may be applied again with no log left, so only one run of the node is the first leader.
     spec.is_first_leader = spec.campaign_at_once && first_leader_incarnation != 0 &&
                            first_leader_incarnation == queue_node_incarnation(c->queues, c->node_id);
-    if (b->holds_blank_replicas && !spec.is_first_leader && !spec.recovered && queue_is_replicated(q->pub.target)) {
+    if (b->holds_blank_replicas && !spec.is_first_leader && !spec.recovered && q->pub.is_durable) {
         map_put(&b->held_replicas, group, q);
         return;
     }
@@ -211,12 +211,18 @@ void broker_hold_blank_replicas(struct broker *b)
     b->holds_blank_replicas = true;
 }
 
+bool broker_holds_blank_replicas(const struct broker *b)
+{
+    return b->holds_blank_replicas;
+}
+
 void broker_start_held_replicas(struct broker *b)
 {
     b->holds_blank_replicas = false;
     uint32_t pos = 0;
     for (struct queue *q; (q = map_next(&b->held_replicas, &pos, NULL, NULL)) != NULL;) {
         start_replica(b, q, false, 0);
+        membership_note(b, q);
     }
     map_deinit(&b->held_replicas);
     map_init_u64(&b->held_replicas);

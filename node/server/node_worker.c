@@ -404,18 +404,31 @@ static void on_fenced(void *ctx, const struct meta_result *r)
     slice_start("dropping deleted replicas", drop_deleted_group, open_to_clients, w);
 }
 
+static void on_fenced_for_replicas(void *ctx, const struct meta_result *r)
+{
+    struct node_worker *w = ctx;
+    w->is_fencing = false;
+    if (r->rc == RC_OK && w->drain.phase == DRAIN_NONE) {
+        broker_start_held_replicas(w->broker);
+    }
+    worker_wake(w->worker);
+}
+
 // Listeners open once the projection is loaded and a majority has proven it fresh. A new cluster has its first user
 // with the record of its first node: before that nobody could log in.
+// They also wait for load_definitions. The other nodes may need this one's replicas before that has ended.
 static void open_when_ready(struct node_worker *w)
 {
-    if (!atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed) && !w->is_fencing &&
-        !atomic_load_explicit(&w->node->definitions.shared_holds_clients, memory_order_relaxed) &&
-        w->drain.phase == DRAIN_NONE && broker_is_loaded(w->broker) &&
-        cluster_time_is_known(env_system_clock()) &&
-        broker_node_find(w->broker, span_str(w->node->config.node_name))) {
+    if (atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed) || w->is_fencing ||
+        w->drain.phase != DRAIN_NONE || !broker_is_loaded(w->broker) || !cluster_time_is_known(env_system_clock()) ||
+        !broker_node_find(w->broker, span_str(w->node->config.node_name))) {
+        return;
+    }
+    const bool holds_clients = atomic_load_explicit(&w->node->definitions.shared_holds_clients, memory_order_relaxed);
+    if (!holds_clients || broker_holds_blank_replicas(w->broker)) {
         w->is_fencing = true;
         // Replicas are deleted on this proof. The gate would give up on a majority, and pass without one.
-        metastore_fence(w->node->cluster.metastore, w->number, 10000, on_fenced, w);
+        metastore_fence(w->node->cluster.metastore, w->number, 10000, holds_clients ? on_fenced_for_replicas : on_fenced, w);
     }
 }
 

@@ -112,6 +112,7 @@ uint32_t image_level(void);  // The lowest that a worker of a ready node has see
 uint32_t image_node_id(void);
 bool image_has_amnesiac(void);  // A replica on this ready node has lost state.
 bool image_leads(const char *vhost, const char *queue);
+bool image_runs_replica(const char *vhost, const char *queue);
 uint32_t image_queue_members(const char *vhost, const char *queue);
 bool image_publish_waits_behind_chunks(const char *vhost, const char *stream);
 uint64_t image_metadata_term_led(void);  // 0 unless it leads the metadata group.

@@ -86,6 +86,12 @@ uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queu
     return leader;
 }
 
+bool world_runs_replica(struct world *w, uint32_t node, const char *vhost, const char *queue)
+{
+    thread_visit(machine_of(w, node));
+    return image_runs_replica(vhost, queue);
+}
+
 uint32_t world_queue_members(struct world *w, uint32_t node, const char *vhost, const char *queue)
 {
     thread_visit(machine_of(w, node));

@@ -182,6 +182,7 @@ bool world_has_lost_data(const struct world *w);
 uint64_t world_last_fault_ns(const struct world *w, uint32_t faults, uint32_t node);
 // The node on which that queue or stream has its leader, or 0 if none is known.
 uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queue);
+bool world_runs_replica(struct world *w, uint32_t node, const char *vhost, const char *queue);  // It is up.
 // The size of the queue in the metadata of a node that is up.
 uint32_t world_queue_members(struct world *w, uint32_t node, const char *vhost, const char *queue);
 // Whether the oldest publish to that stream which a worker of the node has yet to send is queued behind the

@@ -167,13 +167,18 @@ bool image_has_amnesiac(void)
     return is_found;
 }
 
-static const struct broker_queue *find_queue(const char *vhost, const char *queue)
+static const struct broker_queue *find_queue_also_at_start(const char *vhost, const char *queue)
 {
-    if (!node || !node->workers[0].shared_is_fenced) {
+    if (!node || !node->workers[0].broker) {
         return NULL;
     }
     struct broker_vhost *v = broker_vhost_find(node->workers[0].broker, span_str(vhost));
     return v ? broker_queue_find(v, span_str(queue)) : NULL;
+}
+
+static const struct broker_queue *find_queue(const char *vhost, const char *queue)
+{
+    return node && node->workers[0].shared_is_fenced ? find_queue_also_at_start(vhost, queue) : NULL;
 }
 
 bool image_leads(const char *vhost, const char *queue)
@@ -182,6 +187,13 @@ bool image_leads(const char *vhost, const char *queue)
     struct queue_service *queues = q ? node->workers[node_worker_of(node, q->target->group)].queues : NULL;
     return queues && (queue_replica_leads(queues, q->target->group) ||
                       queue_known_leader(queues, q->target) == node->cluster.identity.node_id);
+}
+
+bool image_runs_replica(const char *vhost, const char *queue)
+{
+    const struct broker_queue *q = find_queue_also_at_start(vhost, queue);
+    struct queue_service *queues = q ? node->workers[node_worker_of(node, q->target->group)].queues : NULL;
+    return queues && queue_replica_group(queues, q->target->group);
 }
 
 uint32_t image_queue_members(const char *vhost, const char *queue)

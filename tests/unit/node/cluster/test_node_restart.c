@@ -10,18 +10,38 @@ static void command(uint32_t node, json_t *request)
     ck_assert_int_eq(ask(node, request, "exit"), 0);
 }
 
-// It is led by `node`.
-static void declare_quorum_queue(uint32_t node)
+static void declare(uint32_t node, const char *type)
 {
     json_t *request = world_request("import_definitions", NULL);
     json_object_set_new(request, "body",
-                        json_string("{\"queues\": [{\"name\": \"q\", \"vhost\": \"/\", \"durable\": true, "
-                                    "\"arguments\": {\"x-queue-type\": \"quorum\"}}]}"));
+                        json_sprintf("{\"queues\": [{\"name\": \"q\", \"vhost\": \"/\", \"durable\": true, "
+                                     "\"arguments\": {\"x-queue-type\": \"%s\"}}]}",
+                                     type));
     command(node, request);
     wait_ms(500);
+}
+
+static void lead(uint32_t node)
+{
     if (world_queue_leader(world, "/", "q") != node) {
         command(node, world_request("transfer_leadership", "q", world_node_name(world, node), NULL));
     }
+}
+
+static void declare_quorum_queue(uint32_t leader)
+{
+    declare(leader, "quorum");
+    lead(leader);
+}
+
+// Its first record names only one replica, which is on node 1.
+static void replicate_classic_queue(uint32_t leader)
+{
+    declare(1, "classic");
+    ck_assert_uint_eq(world_queue_leader(world, "/", "q"), 1);
+    command(1, world_request("set_policy", "p", "q", "{\"consensus-engine\": \"raft\"}", NULL));
+    wait_ms(1000);
+    lead(leader);
 }
 
 // ---- tests ----
@@ -56,9 +76,9 @@ END_TEST
 START_TEST(a_deleted_replica_does_not_come_back_when_its_record_is_applied_again)
 {
     enum { SYNC_MS = 40 };
-    start_nodes((uint64_t)_i);
+    start_nodes((uint64_t)(1 + _i / 2));
     wait_ms(1000);
-    declare_quorum_queue(3);
+    (_i % 2 == 0 ? declare_quorum_queue : replicate_classic_queue)(3);
     wait_ms(500);
     world_set_delays(world, SYNC_MS * SIM_MS, 200 * SIM_US);
     ck_assert(world_slow_disk(world, 2, 5 * SIM_S, 5 * SIM_S));  // It stays alive, but cannot lead.
@@ -72,7 +92,11 @@ START_TEST(a_deleted_replica_does_not_come_back_when_its_record_is_applied_again
         wait_ms(1);
     }
     ck_assert(world_slow_disk(world, 3, 2 * SIM_S, 2 * SIM_S));  // That delays its first commit.
-    wait_ms(20000);
+    for (int i = 0; i < 500; i++) {
+        wait_ms(10);
+        ck_assert(!world_runs_replica(world, 1, "/", "q"));
+    }
+    wait_ms(15000);
     end_nodes();  // This reports a follower that has lost what it had acknowledged.
 }
 END_TEST
@@ -82,6 +106,6 @@ int main(void)
     TCase *tests = tcase_create("node_restart");
     tcase_set_timeout(tests, 60);
     tcase_add_loop_test(tests, a_deleted_replica_does_not_come_back_blank_and_vote, 1, 13);
-    tcase_add_loop_test(tests, a_deleted_replica_does_not_come_back_when_its_record_is_applied_again, 1, 9);
+    tcase_add_loop_test(tests, a_deleted_replica_does_not_come_back_when_its_record_is_applied_again, 0, 16);
     return suite_run("node_restart", tests);
 }
