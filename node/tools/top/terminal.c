@@ -100,6 +100,11 @@ void terminal_size(uint32_t *width, uint32_t *height)
 void terminal_draw(const struct screen *s)
 {
     werase(stdscr);
+    if (getmaxx(stdscr) < 2) {  // ncurses writes the last cell by way of the one before it.
+        clearok(curscr, true);
+        wrefresh(stdscr);
+        return;
+    }
     const struct screen_run *run;
     for (size_t i = 0; (run = screen_run_at(s, i)); i++) {
         const bool is_coloured = has_colour && styles[run->style].colour != DEFAULT_COLOUR;
