@@ -443,6 +443,14 @@ def test_tail_and_top_end_when_their_login_does(cluster, how):
         top.see("has refused the login", "status 69", "restored")
 
 
+def test_a_tag_that_goes_between_the_login_and_the_operation_is_a_refused_login():
+    answer = json.dumps({"exit": 69, "error": "Not management user", "cause": "denied"}).encode() + b"\n"
+    kind = {"Content-Type": "application/vnd.warren.command"}
+    with stand_in(lambda request: request.answer(200, answer, kind)) as server:
+        done = ctl("--url", f"http://dev@{server.host}", "list_queues")
+    assert done.returncode == 69 and "has refused the login of dev: it has none of the tags" in done.stderr
+
+
 def test_top_leaves_out_the_nodes_once_its_user_has_lost_the_tag(cluster):
     add_user(cluster, "former", "monitoring", vhost="/")
     with Terminal([CTL, "--url", url_of(cluster, "former"), "top"], env={"WARREN_PASSWORD": PASSWORD}) as top:

@@ -25,13 +25,15 @@ static void encode(const struct mgmt_op *op, json_t *request, struct buf *body)
     json_decref(copy);
 }
 
+static const char WITHOUT_TAG[] = "Not management user";
+
 static json_t *login_refusal(const struct url_transfer *t, const char *reason)
 {
     const char *user = t->site->user;
     if (reason[0] == '\0' || strcmp(reason, "Not_Authorized") == 0) {
         reason = user ? "the user does not exist, or the password is wrong"
                       : "the token is not valid, or has expired";
-    } else if (strcmp(reason, "Not management user") == 0) {
+    } else if (strcmp(reason, WITHOUT_TAG) == 0) {
         reason = "it has none of the tags management, policymaker, monitoring and administrator";
     }
     json_t *answer = cli_error(EXIT_UNAVAILABLE, "%s has refused the login%s%s: %s", t->host->base,
@@ -78,6 +80,9 @@ static enum rc read_result(struct url_transfer *t, json_t **answer)
     *answer = over_url_decode(buf_span(&t->response));
     if (!*answer) {
         buf_printf(&t->why, "its answer does not parse");
+    } else if (strcmp(text_at(*answer, "error"), WITHOUT_TAG) == 0) {  // It has lost the tag since the login.
+        json_decref(*answer);
+        *answer = login_refusal(t, WITHOUT_TAG);
     }
     return *answer ? RC_OK : RC_NOT_CONNECTED;
 }
