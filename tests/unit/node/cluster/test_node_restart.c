@@ -76,7 +76,7 @@ END_TEST
 START_TEST(a_deleted_replica_does_not_come_back_when_its_record_is_applied_again)
 {
     enum { SYNC_MS = 40 };
-    start_nodes((uint64_t)(1 + _i / 2));
+    start_nodes(1 + (uint64_t)_i / 2);
     wait_ms(1000);
     (_i % 2 == 0 ? declare_quorum_queue : replicate_classic_queue)(3);
     wait_ms(500);
