@@ -24,8 +24,9 @@ static inline void sim_layout_apply(struct store *store, enum sim_layout layout)
 }
 
 // Likewise, few snapshots would have a second piece, which the sender reads while the first is on its way.
-static inline void sim_layout_set_pieces(struct host *host, uint64_t seed)
+// Once the faults have ended, the time limits count on the usual size.
+static inline void sim_layout_set_pieces(struct host *host, uint64_t seed, bool is_calm)
 {
     static const uint32_t sizes[] = {HOST_SNAPSHOT_PIECE, 2048, 1024, 512};
-    host->snap_piece_bytes = sizes[hash_u64(seed) % (sizeof(sizes) / sizeof(sizes[0]))];
+    host->snap_piece_bytes = sizes[is_calm ? 0 : hash_u64(seed) % (sizeof(sizes) / sizeof(sizes[0]))];
 }

@@ -591,7 +591,7 @@ void sim_node_start(struct sim_node *n)
             .ctx = n,
         };
         n->host = host_create(&config);
-        sim_layout_set_pieces(n->host, s->seed);
+        sim_layout_set_pieces(n->host, s->seed, s->is_calm);
         n->is_up = true;
         if (s->app->node_init) {
             s->app->node_init(s, n);

@@ -395,6 +395,11 @@ static void calm_down(struct sim *s)
     s->is_calm = true;
     sim_log(s, "calm");
     sim_net_heal(s);
+    for (uint32_t i = 0; i < s->nodes_count; i++) {
+        if (s->nodes[i].is_up) {
+            sim_layout_set_pieces(s->nodes[i].host, s->seed, true);
+        }
+    }
     const uint64_t start = s->now;
     uint64_t end = start + REST_MAX;
     bool is_led = false, is_extended = false;
