@@ -5,6 +5,7 @@
 #include "node/broker/access/users.h"
 #include "node/broker/vhost_state.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/error_code.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
@@ -91,7 +92,9 @@ bool access_check(struct mgmt_request *r)
         [MGMT_MANAGEMENT] = "Not management user",
     };
     if (!request_has_access(r, r->op->access)) {
-        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "%s", refusals[r->op->access]);
+        json_t *answer = error_answer(RC_DENIED, EXIT_UNAVAILABLE, refusals[r->op->access]);
+        const bool has_tag = request_has_access(r, MGMT_MANAGEMENT);
+        mgmt_answer(r, has_tag ? answer : answer_with_code(answer, ERROR_CODE_NO_TAG));
         return false;
     }
     if (!access_is_in_one_vhost(r)) {

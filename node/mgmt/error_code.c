@@ -7,6 +7,7 @@
 
 static const char *const NAMES[ERROR_CODES] = {
     [ERROR_CODE_CHANGE_STOPPED] = "change_stopped",
+    [ERROR_CODE_NO_TAG] = "no_tag",
     [ERROR_CODE_PAGE_OUT_OF_RANGE] = "page_out_of_range",
     [ERROR_CODE_REBALANCE_IN_PROGRESS] = "rebalance_in_progress",
     [ERROR_CODE_REMOVAL_REFUSED] = "removal_refused",

@@ -8,6 +8,7 @@
 enum error_code {
     ERROR_CODE_NONE,
     ERROR_CODE_CHANGE_STOPPED,  // A deletion, move or replay has stopped, and the text says how far it came.
+    ERROR_CODE_NO_TAG,          // The user has none of the tags that a login needs.
     ERROR_CODE_PAGE_OUT_OF_RANGE,
     ERROR_CODE_REBALANCE_IN_PROGRESS,
     ERROR_CODE_REMOVAL_REFUSED,  // Removing a replica would leave no majority, so it was not tried.

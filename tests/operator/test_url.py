@@ -3,6 +3,7 @@ import contextlib
 import json
 import re
 import shlex
+import socket
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -443,8 +444,13 @@ def test_tail_and_top_end_when_their_login_does(cluster, how):
         top.see("has refused the login", "status 69", "restored")
 
 
-def test_a_tag_that_goes_between_the_login_and_the_operation_is_a_refused_login():
-    answer = json.dumps({"exit": 69, "error": "Not management user", "cause": "denied"}).encode() + b"\n"
+def test_a_tag_that_goes_between_the_login_and_the_operation_is_a_refused_login(cluster):
+    add_user(cluster, "untagged", vhost="/")
+    request = {"verb": "list_queues", "args": [], "options": {}, "caller": {"user": "untagged"}}
+    with socket.socket(socket.AF_UNIX) as control:  # This passes over the login.
+        control.connect(f"{cluster.root}/n1/control.sock")
+        control.sendall(json.dumps(request).encode() + b"\n")
+        answer = control.makefile("rb").readline()
     kind = {"Content-Type": "application/vnd.warren.command"}
     with stand_in(lambda request: request.answer(200, answer, kind)) as server:
         done = ctl("--url", f"http://dev@{server.host}", "list_queues")

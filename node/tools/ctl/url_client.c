@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/tools/ctl/url_client.h"
 #include "node/base/dial.h"
+#include "node/mgmt/error_code.h"
 #include "node/mgmt/fields.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/over_url.h"
@@ -80,7 +81,7 @@ static enum rc read_result(struct url_transfer *t, json_t **answer)
     *answer = over_url_decode(buf_span(&t->response));
     if (!*answer) {
         buf_printf(&t->why, "its answer does not parse");
-    } else if (strcmp(text_at(*answer, "error"), WITHOUT_TAG) == 0) {  // It has lost the tag since the login.
+    } else if (answer_code(*answer) == ERROR_CODE_NO_TAG) {  // It has lost the tag since the login.
         json_decref(*answer);
         *answer = login_refusal(t, WITHOUT_TAG);
     }
