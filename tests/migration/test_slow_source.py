@@ -131,26 +131,63 @@ def test_a_queue_of_rabbitmq_that_has_lost_its_leader_does_not_pass_for_empty(si
             assert ("queues", "q", "keep") in s.run("--to", "--overwrite", "-t", "5")
 
 
-@pytest.mark.alone
-@pytest.mark.parametrize("version", ["3.13.7", "4.3"])
-def test_a_queue_of_rabbitmq_whose_counts_are_late_arrives_in_its_order_or_is_incomplete(single, version):
-    """The counts are made to time out, while the queue goes on serving."""
+def spoil_counts(broker, answer):
+    """RabbitMQ then reports zeros for every quorum queue, which goes on serving."""
+    broker.rabbitmqctl("eval", """
+        {ok, {_, [{abstract_code, {_, Forms}}]}} =
+            beam_lib:chunks(code:which(rabbit_fifo_client), [abstract_code]),
+        {ok, Tokens, _} = erl_scan:string("stat(_, _Limit) -> %s."),
+        {ok, Spoilt} = erl_parse:parse_form(Tokens),
+        {ok, Module, Code} = compile:forms(
+            [case Form of {function, _, stat, 2, _} -> Spoilt; _ -> Form end || Form <- Forms]),
+        {module, _} = code:load_binary(Module, "spoilt", Code).""" % answer)
+
+
+LATE, FROM_A_DEAD_LEADER = "timer:sleep(_Limit), {timeout, late}", "{error, noproc}"
+
+
+@pytest.fixture(scope="module", ids="-".join,
+                params=[("3.13.7", "late"), ("3.13.7", "early"), ("4.3", "late"), ("4.3", "early")])
+def uncounted(request):
+    version, when = request.param
     with lone_broker(version) as other:
-        other.rabbitmqctl("eval", """
-            {ok, {_, [{abstract_code, {_, Forms}}]}} =
-                beam_lib:chunks(code:which(rabbit_fifo_client), [abstract_code]),
-            {ok, Tokens, _} = erl_scan:string("stat(_, Limit) -> timer:sleep(Limit), {timeout, late}."),
-            {ok, Late} = erl_parse:parse_form(Tokens),
-            {ok, Module, Code} = compile:forms(
-                [case Form of {function, _, stat, 2, _} -> Late; _ -> Form end || Form <- Forms]),
-            {module, _} = code:load_binary(Module, "late", Code).""")
-        for options in (), ("--copy",), ("--cutover",):
-            with Switch(other, single) as s:
-                s.fill(other, "q", "quorum", range(5))
-                with s.channel(other) as channel:
-                    assert channel.queue_declare("q", passive=True).method.message_count == 0
-                s.run("--from", *options)
-                assert s.numbers(single, "q") == list(range(5))
-        with Switch(other, single) as s:
-            s.fill(other, "q", "quorum", range(5), ONE_CONSUMER)
-            assert_is_not_taken_for_empty(s)
+        spoil_counts(other, LATE if when == "late" else FROM_A_DEAD_LEADER)
+        yield other
+
+
+@pytest.mark.alone
+def test_a_queue_that_rabbitmq_does_not_count_keeps_its_order_and_arrives_in_a_cutover(uncounted, single):
+    with Switch(uncounted, single) as s:
+        s.fill(uncounted, "q", "quorum", range(5))
+        with s.channel(uncounted) as channel:
+            assert channel.queue_declare("q", passive=True).method.message_count == 0
+        assert_is_not_taken_for_empty(s)
+        s.run("--from", "--cutover")
+        assert s.numbers(single, "q") == list(range(5))
+
+
+@pytest.mark.alone
+def test_such_a_queue_with_a_single_active_consumer_does_not_pass_for_empty(uncounted, single):
+    with Switch(uncounted, single) as s:
+        s.fill(uncounted, "q", "quorum", range(5), ONE_CONSUMER)
+        assert_is_not_taken_for_empty(s)
+
+
+@pytest.mark.alone
+def test_such_a_queue_whose_consumer_holds_every_message_does_not_pass_for_empty(uncounted, single):
+    with Switch(uncounted, single) as s, s.channel(uncounted) as channel:
+        s.fill(uncounted, "q", "quorum", [1])
+        assert next(channel.consume("q", inactivity_timeout=LIMIT_S))[2] == b"1"
+        assert_is_not_taken_for_empty(s)
+        delete(single, "queues", s.vhost, "q")
+        assert ("queues", "q", "keep") in s.run("--to", "--overwrite", "-t", "5")
+
+
+@pytest.mark.alone
+def test_a_message_that_the_check_costs_its_last_delivery_is_reported(uncounted, single):
+    with Switch(uncounted, single) as s:
+        s.fill(uncounted, "q", "quorum", [1], {"x-delivery-limit": 0})
+        rows = s.run("--from", "-t", "5", code=75)
+        is_counted = uncounted.version == "3.13.7"
+        assert (("deliveries", "q", "lost") in rows) == is_counted
+        assert s.numbers(uncounted, "q") == ([] if is_counted else [1])

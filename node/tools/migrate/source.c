@@ -430,3 +430,15 @@ enum source_event source_next(struct source *s, uint32_t wait_ms, struct source_
         return SOURCE_FAILED;
     }
 }
+
+int64_t source_message_failures(const struct source_message *message)
+{
+    struct content_properties p;
+    struct table_value count;
+    int64_t failures = 0;
+    if (message->is_redelivered && content_properties_read(message->record.properties, &p) == RC_OK &&
+        table_find(p.headers, "x-delivery-count", &count)) {
+        table_value_integer(&count, &failures);
+    }
+    return failures;
+}

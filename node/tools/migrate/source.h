@@ -35,6 +35,9 @@ struct source_message {
     uint32_t behind;  // After a get, the ready messages that the queue still has.
 };
 
+// How often a quorum queue has counted a failed delivery of it.
+int64_t source_message_failures(const struct source_message *message);
+
 enum source_event {
     SOURCE_MESSAGE,
     SOURCE_IDLE,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // RabbitMQ reports zeros for a quorum queue that has no leader or answers late, where Warren reports an
-// error. It does wait for the queue when it is asked for a message, so a get confirms that one is empty.
+// error. It does wait for the queue when it is asked for a message, so a get shows whether any is ready. A
+// consumer of our own shows whether the counts are true.
 #pragma once
 #include "node/tools/migrate/migration.h"
 #include "node/tools/migrate/source.h"

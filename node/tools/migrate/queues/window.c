@@ -128,18 +128,6 @@ static void note_message(struct window *w, struct span message)
     add_seen(w, &seen, message.len, seen.len > 0);
 }
 
-static int64_t failures_of(const struct source_message *message)
-{
-    struct content_properties p;
-    struct table_value count;
-    int64_t failures = 0;
-    if (message->is_redelivered && content_properties_read(message->record.properties, &p) == RC_OK &&
-        table_find(p.headers, "x-delivery-count", &count)) {
-        table_value_integer(&count, &failures);
-    }
-    return failures;
-}
-
 static void note_amqp09_message(struct window *w, struct source_message *message)
 {
     const uint32_t crc = crc32c(0, message->record.body.ptr, message->record.body.len);
@@ -147,7 +135,7 @@ static void note_amqp09_message(struct window *w, struct source_message *message
     const bool is_read = content_properties_read(message->record.properties, &p) == RC_OK;
     struct seen seen = {.note = {.is_first = !message->is_redelivered,
                                  .has_ttl = is_read && (p.flags & PROPERTY_EXPIRATION),
-                                 .failures = failures_of(message),
+                                 .failures = source_message_failures(message),
                                  .data_crc = crc,
                                  .body_crc = crc},
                         .is_taken_in_amqp10 = !origin_has_decimal(message->record.properties),
@@ -510,7 +498,7 @@ static void add_received(struct window *w, struct source_message *message)
 {
     const struct load_record *record = &message->record;
     const uint32_t crc = crc32c(0, record->body.ptr, record->body.len);
-    message->tag = hold(w, message->tag, failures_of(message));
+    message->tag = hold(w, message->tag, source_message_failures(message));
     struct held *held = &w->held[message->tag];
     w->is_outdated |= held->is_last_delivery;
     w->is_outdated |= w->order == WINDOW_AMQP09_FIRST && !origin_has_decimal(record->properties);
@@ -589,7 +577,7 @@ static void take_run(struct window *w, uint64_t most)
 
 static void pass_over(struct window *w, struct source_message *message)
 {
-    w->batch->exhausted += is_last_delivery(w, failures_of(message));
+    w->batch->exhausted += is_last_delivery(w, source_message_failures(message));
 }
 
 // What the last run has given back is behind the rest of the window now, which must therefore go round again.
