@@ -249,8 +249,8 @@ def test_kept_messages_are_named_and_stay_in_warren(s, other, warren, options):
 def test_what_only_the_default_delivery_limit_keeps_needs_the_flag_too(s, other, warren):
     s.fill(other, "q", "quorum", [0])
     s.run("--from")
-    # A vhost that comes from RabbitMQ 3 has no default limit.
-    warren.ctl("n1", "update_vhost_metadata", s.vhost, "--compatibility", "4")
+    if getattr(other, "version", "").startswith("3."):  # A vhost that comes from there has no default limit.
+        warren.ctl("n1", "update_vhost_metadata", s.vhost, "--compatibility", "4")
     with s.channel(warren) as channel:
         for _ in range(21):
             method = wait_until(lambda: channel.basic_get("q")[0], "the message")
