@@ -405,7 +405,7 @@ static void plan_transfer(struct transfer *t, json_t *queue, struct source_count
                  counts.consumers);
     } else if (t->batch.leaves_messages && counts.ready > 0) {
         snprintf(t->note + at, sizeof(t->note) - at, "%sat the source they are then marked as redelivered%s",
-                 at > 0 ? "; " : "", t->batch.is_quorum ? ", and their x-acquired-count is higher" : "");
+                 at > 0 ? "; " : "", t->batch.is_quorum ? ", and their deliveries are counted" : "");
     } else if (t->is_resumed && m->command->is_dry_run) {
         snprintf(t->note, sizeof(t->note), "those that an earlier run has copied are passed over");
     }
