@@ -9,6 +9,7 @@
 
 enum {
     SOURCE_PREFETCH = 1000,  // Also the most messages that an interruption can duplicate.
+    SOURCE_QUIET_MS = 500,   // After this long without a message, the source is asked whether it has any.
     SOURCE_LAST_CHUNK = -1,
 };
 

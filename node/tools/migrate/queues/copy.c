@@ -16,8 +16,6 @@
 #include "node/tools/migrate/queues/survey.h"
 #include <stdio.h>
 
-enum { QUIET_MS = 500 };  // After this long without a message, the source is asked whether it has any.
-
 // The messages of one consumer.
 struct part {
     uint64_t last_tag;
@@ -140,11 +138,12 @@ static struct part take_by_consumer(struct batch *b, struct copy *c, uint16_t wa
     source_consume(s, wanted);
     for (uint32_t quiet_ms = 0; s->is_consuming && !s->failure[0];) {
         struct source_message message;
-        const enum source_event event = source_next(s, QUIET_MS, &message);
+        const enum source_event event = source_next(s, SOURCE_QUIET_MS, &message);
         if (event == SOURCE_MESSAGE) {
             hold(b, c, &part, &message);
             quiet_ms = 0;
-        } else if (event == SOURCE_IDLE && (quiet_ms += QUIET_MS) > QUIET_MS + s->address->timeout_ms) {
+        } else if (event == SOURCE_IDLE &&
+                   (quiet_ms += SOURCE_QUIET_MS) > SOURCE_QUIET_MS + s->address->timeout_ms) {
             source_fail(s, "the source did not answer in time");
         }
         if (!s->is_consuming || s->is_cancelling) {

@@ -24,7 +24,6 @@
 enum {
     ROUNDS_MAX = 3,
     FLUSH_MS = 50,      // A batch that is not full waits this long for another message.
-    QUIET_MS = 500,     // After this long without a message, the source is asked whether it has any.
     STARVED_MS = 5000,  // A queue with ready messages that sends none for this long has another consumer.
 };
 
@@ -104,7 +103,7 @@ static void move_by_consumer(struct transfer *t, uint32_t ready)
     uint32_t taken = 0, quiet_ms = 0;
     struct source_message message;
     for (enum source_event event = SOURCE_IDLE; event == SOURCE_MESSAGE || event == SOURCE_IDLE;) {
-        event = source_next(s, t->batch.count > 0 ? FLUSH_MS : QUIET_MS, &message);
+        event = source_next(s, t->batch.count > 0 ? FLUSH_MS : SOURCE_QUIET_MS, &message);
         bool is_over = false;
         if (event == SOURCE_MESSAGE) {
             take_message(t, &message);
@@ -113,7 +112,7 @@ static void move_by_consumer(struct transfer *t, uint32_t ready)
         } else if (t->batch.count > 0) {
             batch_flush(&t->batch);
         } else if (event == SOURCE_IDLE) {
-            quiet_ms += QUIET_MS;
+            quiet_ms += SOURCE_QUIET_MS;
             is_over = quiet_ms >= STARVED_MS || (!is_cancelled && source_count(s).ready == 0);
         }
         if ((is_over || interrupt_is_pending()) && !is_cancelled) {

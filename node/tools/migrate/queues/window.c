@@ -37,7 +37,6 @@ enum {
     REREADINGS_MAX = 2,                // Of a window in doubt. Each may count as a failed delivery.
     FIRST_REQUEST = 8,                 // The sizes of these decide how many follow.
     KEPT_BYTES_MAX = 256 << 20,  // Beyond this, a message that may have come from MQTT moves as AMQP 1.0.
-    QUIET_MS = 500,              // After this long without a message, the source is asked whether it has any.
 };
 
 // A message of the first reading.
@@ -232,13 +231,13 @@ static void receive_amqp09(struct window *w, uint32_t count,
     source_consume(s, (uint16_t)count);
     for (uint32_t received = 0, quiet_ms = 0; received < count && s->is_consuming && !s->failure[0];) {
         struct source_message message;
-        const enum source_event event = source_next(s, QUIET_MS, &message);
+        const enum source_event event = source_next(s, SOURCE_QUIET_MS, &message);
         if (event == SOURCE_MESSAGE) {
             received++;
             quiet_ms = 0;
             each(w, &message);
         } else if (event == SOURCE_IDLE) {
-            quiet_ms += QUIET_MS;
+            quiet_ms += SOURCE_QUIET_MS;
             if (!s->is_cancelling &&
                 (quiet_ms > STATISTICS_MS || (!w->batch->is_source_slow && source_count(s).ready == 0))) {
                 source_cancel(s);

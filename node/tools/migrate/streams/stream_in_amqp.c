@@ -10,7 +10,6 @@
 
 enum {
     FLUSH_MS = 50,       // A batch that is not full waits this long for another message.
-    QUIET_MS = 500,      // After this long without a message, the source is asked whether it has any.
     GROWING_MS = 10000,  // How long a stream is followed beyond the chunk that was its last.
 };
 
@@ -78,9 +77,9 @@ static void read_past(struct reading *g, int64_t last_chunk)
     uint32_t quiet_ms = 0;
     uint64_t behind_at_ms = client_now_ms();
     // The source is asked after the first quiet period, so the second begins when it has seen every ack.
-    while (!s->failure[0] && (g->next <= last_chunk || quiet_ms < 2 * QUIET_MS)) {
+    while (!s->failure[0] && (g->next <= last_chunk || quiet_ms < 2 * SOURCE_QUIET_MS)) {
         struct source_message message;
-        if (source_next(s, b->count > 0 ? FLUSH_MS : QUIET_MS, &message) == SOURCE_MESSAGE) {
+        if (source_next(s, b->count > 0 ? FLUSH_MS : SOURCE_QUIET_MS, &message) == SOURCE_MESSAGE) {
             behind_at_ms = g->next <= last_chunk || last_chunk < 0 ? client_now_ms() : behind_at_ms;
             quiet_ms = 0;
             add(g, &message);
@@ -96,7 +95,8 @@ static void read_past(struct reading *g, int64_t last_chunk)
             }
         } else if (b->count > 0) {
             batch_flush(b);
-        } else if ((quiet_ms += QUIET_MS) > 2 * QUIET_MS + blocking_patience_ms(s->address->timeout_ms)) {
+        } else if ((quiet_ms += SOURCE_QUIET_MS) >
+                   2 * SOURCE_QUIET_MS + blocking_patience_ms(s->address->timeout_ms)) {
             source_fail(s, "the source stopped sending at offset %" PRId64, g->next);
         } else {
             source_count(s);

@@ -6,8 +6,6 @@
 #include "node/tools/migrate/streams/stream_mark.h"
 #include "node/tools/migrate/streams/stream_out.h"
 
-enum { QUIET_MS = 500 };
-
 struct writing {
     struct stream_out *out;
     struct sink sink;
@@ -19,11 +17,11 @@ struct writing {
 // RabbitMQ reads a stream in the channel's process, so the round trip stays behind the rest of the chunk.
 static bool read_next(struct source *s, struct source_message *out)
 {
-    if (source_next(s, QUIET_MS, out) == SOURCE_MESSAGE) {
+    if (source_next(s, SOURCE_QUIET_MS, out) == SOURCE_MESSAGE) {
         return true;
     }
     source_count(s);
-    return source_next(s, QUIET_MS, out) == SOURCE_MESSAGE;
+    return source_next(s, SOURCE_QUIET_MS, out) == SOURCE_MESSAGE;
 }
 
 // Reads the last chunk of RabbitMQ's stream.
