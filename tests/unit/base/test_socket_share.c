@@ -299,9 +299,14 @@ START_TEST(input_that_is_not_read_counts_against_others)
     const uint64_t alone = growth_for_newcomer();
     receive(p, 32 * MIB);
     fill_input(p);
-    sweep(2);
+    // What the client has sent may still be on its way, so the sweeps see at least `held`.
+    for (int ms = 0; ms < WAIT_MS && buffers_of(p).in_used <= 2 * SOCKET_USUAL_BYTES; ms++) {
+        poll(NULL, 0, 1);
+        fill_input(p);
+    }
     const uint32_t held = buffers_of(p).in_used;
     ck_assert_uint_gt(held, 2 * SOCKET_USUAL_BYTES);
+    sweep(2);
     ck_assert_uint_le(growth_for_newcomer(), alone - (held - SOCKET_USUAL_BYTES) / 2);
 }
 END_TEST
