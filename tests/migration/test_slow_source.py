@@ -1,12 +1,13 @@
 """A source that is silent, or counts no message, may still have some."""
 import contextlib
 import itertools
+import time
 
 import pytest
 
 from injection import injected_in_process, needs_strace
 from real_rabbitmq import rabbitmq_cluster
-from switch import Switch, delete, lone_broker, without_plugin
+from switch import Switch, delete, kill, lone_broker, put, without_plugin
 from waiting import LIMIT_S
 from warren import Cluster
 
@@ -132,22 +133,42 @@ def test_a_queue_of_rabbitmq_that_has_lost_its_leader_does_not_pass_for_empty(si
 
 
 def spoil_counts(broker, answer):
-    """RabbitMQ then reports zeros for every quorum queue, which goes on serving."""
+    """RabbitMQ then reports zeros for every quorum queue, which goes on serving. See `false_counts`."""
     broker.rabbitmqctl("eval", """
         {ok, {_, [{abstract_code, {_, Forms}}]}} =
             beam_lib:chunks(code:which(rabbit_fifo_client), [abstract_code]),
-        {ok, Tokens, _} = erl_scan:string("stat(_, _Limit) -> %s."),
+        {ok, Tokens, _} = erl_scan:string("
+            stat(Leader, Limit) ->
+                Asked = case get(asked) of undefined -> 0; Number -> Number end,
+                put(asked, Asked + 1),
+                case Asked < persistent_term:get(false_counts, all) of
+                    true -> %s;
+                    false -> true_stat(Leader, Limit)
+                end."),
         {ok, Spoilt} = erl_parse:parse_form(Tokens),
-        {ok, Module, Code} = compile:forms(
-            [case Form of {function, _, stat, 2, _} -> Spoilt; _ -> Form end || Form <- Forms]),
+        {ok, Module, Code} = compile:forms(lists:flatmap(
+            fun({function, At, stat, 2, Clauses}) -> [Spoilt, {function, At, true_stat, 2, Clauses}];
+               (Form) -> [Form]
+            end, Forms)),
         {module, _} = code:load_binary(Module, "spoilt", Code).""" % answer)
 
 
-LATE, FROM_A_DEAD_LEADER = "timer:sleep(_Limit), {timeout, late}", "{error, noproc}"
+@contextlib.contextmanager
+def false_counts(broker, count):
+    """Meanwhile only so many counts of each channel are false."""
+    broker.rabbitmqctl("eval", f"persistent_term:put(false_counts, {count}).")
+    try:
+        yield
+    finally:
+        broker.rabbitmqctl("eval", "persistent_term:erase(false_counts).")
+
+
+LATE, FROM_A_DEAD_LEADER = "timer:sleep(Limit), {timeout, late}", "{error, noproc}"
 
 
 @pytest.fixture(scope="module", ids="-".join,
-                params=[("3.13.7", "late"), ("3.13.7", "early"), ("4.3", "late"), ("4.3", "early")])
+                params=[("3.10.8", "early"), ("3.13.7", "late"), ("3.13.7", "early"), ("4.0", "early"),
+                        ("4.3", "late"), ("4.3", "early")])
 def uncounted(request):
     version, when = request.param
     with lone_broker(version) as other:
@@ -156,14 +177,31 @@ def uncounted(request):
 
 
 @pytest.mark.alone
-def test_a_queue_that_rabbitmq_does_not_count_keeps_its_order_and_arrives_in_a_cutover(uncounted, single):
+def test_a_queue_that_rabbitmq_does_not_count_stays_until_it_does_and_keeps_its_order(uncounted, single):
     with Switch(uncounted, single) as s:
         s.fill(uncounted, "q", "quorum", range(5))
         with s.channel(uncounted) as channel:
             assert channel.queue_declare("q", passive=True).method.message_count == 0
         assert_is_not_taken_for_empty(s)
-        s.run("--from", "--cutover")
+        assert ("messages", "q", "incomplete") in s.run("--from", "--cutover", "-t", "15", code=75)
+        with false_counts(uncounted, 3):
+            s.run("--from", "--cutover")
         assert s.numbers(single, "q") == list(range(5))
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("options", [(), ("--copy",)], ids=["move", "copy"])
+def test_a_queue_that_rabbitmq_counts_in_the_end_arrives(uncounted, single, options):
+    with Switch(uncounted, single) as s, false_counts(uncounted, 3):
+        put(uncounted, "policies", s.vhost, "p", pattern="", definition=unlimited(uncounted))
+        s.fill(uncounted, "q", "quorum", range(5))
+        s.fill(uncounted, "empty", "quorum", [], ONE_CONSUMER)
+        s.run("--from", *options)
+        assert s.numbers(single, "q") == list(range(5))
+
+
+def unlimited(broker):
+    return {"max-length": 100} if broker.version.startswith("3") else {"delivery-limit": -1}
 
 
 @pytest.mark.alone
@@ -184,10 +222,53 @@ def test_such_a_queue_whose_consumer_holds_every_message_does_not_pass_for_empty
 
 
 @pytest.mark.alone
-def test_a_message_that_the_check_costs_its_last_delivery_is_reported(uncounted, single):
+@pytest.mark.parametrize("arguments", [{}, {"x-expires": 600_000}], ids=["checked", "renewed"])
+def test_a_false_count_costs_no_message_a_delivery(uncounted, single, arguments):
     with Switch(uncounted, single) as s:
-        s.fill(uncounted, "q", "quorum", [1], {"x-delivery-limit": 0})
-        rows = s.run("--from", "-t", "5", code=75)
-        is_counted = uncounted.version == "3.13.7"
-        assert (("deliveries", "q", "lost") in rows) == is_counted
-        assert s.numbers(uncounted, "q") == ([] if is_counted else [1])
+        s.fill(uncounted, "q", "quorum", [1], {"x-delivery-limit": 0, **arguments})
+        assert_is_not_taken_for_empty(s)
+        assert [(body, method.redelivered) for method, _, body in s.take(uncounted, "q")] == [(b"1", False)]
+
+
+def sort_queues(definitions):
+    definitions["queues"].sort(key=lambda queue: queue["name"])
+
+
+@pytest.fixture(scope="module", params=["3.13.7", "4.0", "4.3"])
+def counted(request):
+    with lone_broker(request.param) as other:
+        yield other
+
+
+@pytest.mark.alone
+def test_a_queue_with_a_delivery_limit_neither_expires_nor_loses_a_delivery_while_it_waits(counted, single):
+    """The queues before it are held up for longer than its period."""
+    period_s = 30
+    with Switch(counted, single) as s:
+        for number in range(8):
+            s.fill(counted, f"a{number}", "classic", [1])
+        for queue, arguments in ("default", {}), ("own", {"x-delivery-limit": 5}):
+            s.fill(counted, queue, "quorum", [1], {"x-expires": period_s * 1000, **arguments})
+        seen = []
+
+        def is_due(data):
+            if b"load_messages" in data:
+                seen.append(time.sleep(period_s / 5))
+            return len(seen) == 8
+        with s.edited_answers(definitions=sort_queues):
+            assert s.interrupt(is_due, kill, "--from")
+        for queue in "default", "own":
+            assert [method.redelivered for method, _, _ in s.take(counted, queue)] == [False], queue
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("counted", ["4.3"], indirect=True)
+def test_an_empty_queue_cannot_be_checked_without_a_second_connection(counted, single):
+    with Switch(counted, single) as s:
+        s.fill(counted, "q", "quorum", [])
+        put(counted, "user-limits", s.mover, "max-connections", value=1)
+        rows = s.run("--from", code=75)
+        assert "second connection" in rows["messages", "q", "incomplete"]["detail"]
+        refused = s.call("--from", "--cutover", "--accept-loss")
+        assert refused.returncode == 69 and "second connection" in refused.stdout + refused.stderr
+        assert s.served(counted, ["amqp"])

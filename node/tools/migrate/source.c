@@ -65,11 +65,6 @@ bool source_lacks_queue(const struct source *s)
     return strstr(s->failure, "answered: NOT_FOUND - no queue ") != NULL;
 }
 
-bool source_is_locked_out(const struct source *s)
-{
-    return strstr(s->failure, "answered: RESOURCE_LOCKED") != NULL;
-}
-
 static bool call(struct source *s, const struct amqp_method *request, struct amqp_method *answer)
 {
     if (!s->wire || s->is_broken) {
@@ -265,6 +260,18 @@ void source_consume(struct source *s, uint16_t prefetch)
     consume(s, prefetch, span_str(""));
 }
 
+// RabbitMQ 3 has this argument for its AMQP 1.0 plugin, but knows it without that too.
+void source_consume_without_credit(struct source *s)
+{
+    struct buf arguments = {};
+    const size_t at = table_begin_table(&arguments, "x-credit");
+    table_put_i64(&arguments, "credit", 0);
+    table_put_bool(&arguments, "drain", false);
+    table_end(&arguments, at);
+    consume(s, 1, buf_span(&arguments));
+    buf_deinit(&arguments);
+}
+
 void source_consume_stream(struct source *s, int64_t offset, uint16_t prefetch)
 {
     struct buf arguments = {0};
@@ -332,18 +339,13 @@ void source_requeue(struct source *s, uint64_t tag)
         s, (struct amqp_method){AMQP_BASIC_NACK_ID, .basic_nack = {tag, .multiple = true, .requeue = true}});
 }
 
-void source_visit(struct source *s, bool requeues)
+void source_leave(struct source *s)
 {
-    source_consume(s, 1);
     if (!s->failure[0]) {
         const struct consumer_tag tag = consumer_tag_of(s);
         source_call(s, (struct amqp_method){AMQP_BASIC_CANCEL_ID, .basic_cancel = {span_str(tag.text)}});
     }
     s->is_consuming = false;
-    if (requeues) {
-        source_requeue(s, 0);
-        source_count(s);
-    }
 }
 
 // ---- receiving ----
@@ -417,8 +419,7 @@ enum source_event source_next(struct source *s, uint32_t wait_ms, struct source_
             (struct source_message){.tag = delivered->delivery_tag, .is_redelivered = delivered->redelivered};
         return read_content(s, delivered->exchange, delivered->routing_key, &out->record);
     case AMQP_BASIC_GET_OK_ID:
-        *out = (struct source_message){
-            .tag = got->delivery_tag, .is_redelivered = got->redelivered, .behind = got->message_count};
+        *out = (struct source_message){.tag = got->delivery_tag, .is_redelivered = got->redelivered};
         return read_content(s, got->exchange, got->routing_key, &out->record);
     case AMQP_BASIC_CANCEL_OK_ID:
         s->is_consuming = s->is_cancelling = false;

@@ -33,7 +33,6 @@ struct source_message {
     struct load_record record;
     uint64_t tag;
     bool is_redelivered;
-    uint32_t behind;  // After a get, the ready messages that the queue still has.
 };
 
 // How often a quorum queue has counted a failed delivery of it.
@@ -65,7 +64,6 @@ void source_publish(struct source *s, struct amqp_basic_publish method, struct s
 void source_try_publish(struct source *s, struct amqp_basic_publish method, struct span body);
 void source_fail_by_method(struct source *s, const struct amqp_method *method);  // It was not expected.
 bool source_lacks_queue(const struct source *s);  // The failure says that there is no such queue.
-bool source_is_locked_out(const struct source *s);
 
 struct source_counts {
     uint32_t ready, consumers;
@@ -85,8 +83,10 @@ void source_get(struct source *s);
 enum source_event source_next(struct source *s, uint32_t wait_ms, struct source_message *out);
 // Waits for a method that the broker owes, such as a confirm. Returns false for a failure.
 bool source_await_method(struct source *s, struct amqp_method *out);
-// Starts a consumer and cancels it. Unless it `requeues`, source_close returns the message that it may get.
-void source_visit(struct source *s, bool requeues);
+// Only RabbitMQ 3 has such a consumer in this protocol. It gets no message.
+void source_consume_without_credit(struct source *s);
+// Cancels the consumer and waits for the answer. What it was sent stays unacknowledged.
+void source_leave(struct source *s);
 
 void source_ack(struct source *s, uint64_t tag, bool is_multiple);
 // Cancels the consumer, if there is one, and passes over the deliveries that are on their way.

@@ -19,6 +19,7 @@
 #include "node/tools/migrate/http.h"
 #include "node/tools/migrate/losses.h"
 #include "node/tools/migrate/queues/amqp10_access.h"
+#include "node/tools/migrate/queues/counting.h"
 #include "node/tools/migrate/queues/expiry.h"
 #include "node/tools/migrate/queues/unload.h"
 #include "node/tools/migrate/source.h"
@@ -310,6 +311,11 @@ static json_t *connect_amqp10(struct cutover *c)
         return NULL;
     }
     const char *failure = amqp10_connect(m, c->vhost)->failure;
+    for (size_t i = 0; failure[0] && i < json_array_size(m->queues); i++) {
+        if (counting_doubts_zeros(m, json_array_get(m->queues, i))) {
+            return cli_error(EXIT_UNAVAILABLE, "%s. Quorum queues need this second connection", failure);
+        }
+    }
     if (!failure[0] || losses_are_accepted(m)) {
         return NULL;
     }

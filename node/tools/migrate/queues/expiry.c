@@ -1,11 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // A passive declaration renews a classic queue of RabbitMQ. A quorum queue is renewed only by a consumer, so
-// one is started and cancelled. It may be sent one message, which goes back to the head of the queue.
+// one is started and cancelled. That consumer has no credit, which from version 4 on needs a connection in
+// AMQP 1.0. A cutover admits no such further connection, so there it may be sent one message, which goes back
+// to the head of the queue.
 #include "node/tools/migrate/queues/expiry.h"
 #include "node/base/minmax.h"
 #include "node/mgmt/fields.h"
 #include "node/tools/ctl/backup.h"
 #include "node/tools/migrate/losses.h"
+#include "node/tools/migrate/queues/amqp10_access.h"
+#include "node/tools/migrate/queues/counting.h"
 #include "node/tools/migrate/source.h"
 
 enum { RENEWALS_PER_PERIOD = 3, INTERVAL_MIN_MS = 100 };
@@ -14,7 +18,8 @@ struct watched_queue {
     json_t *queue;
     bool is_in_warren, is_destination;
     bool needs_consumer;
-    bool may_return;  // Returning a message cannot make the queue drop it.
+    bool may_visit;   // That consumer cannot make the queue drop a message.
+    bool has_failed;  // The last renewal has.
     bool is_gone;
     uint64_t period_ms, renewed_at_ms;
     uint64_t messages;  // That it holds, as far as is known.
@@ -36,7 +41,7 @@ static bool is_same_queue(json_t *a, json_t *b)
            json_equal(json_object_get(a, "vhost"), json_object_get(b, "vhost"));
 }
 
-// This and the next return false if the queue does not exist.
+// This and renew_in_rabbitmq return false if the queue does not exist.
 static bool renew_in_warren(struct migration *m, struct watched_queue *w)
 {
     json_t *answer = migration_ask(m, "load_renew", json_pack("[s]", text_at(w->queue, "name")),
@@ -46,20 +51,59 @@ static bool renew_in_warren(struct migration *m, struct watched_queue *w)
     return exists;
 }
 
+static bool renewal_takes_message(const struct migration *m)
+{
+    return m->remote && amqp10_is_stored_remotely(m);
+}
+
+// This and the next start a consumer and cancel it.
+static void visit(const struct migration *m, struct source *s)
+{
+    if (amqp10_is_stored_remotely(m)) {
+        source_consume(s, 1);
+    } else {
+        source_consume_without_credit(s);
+    }
+    source_leave(s);
+    if (migration_remote_version(m) >= VERSION_WITH_FREE_REQUEUE) {  // Or else the channel's end does it.
+        source_requeue(s, 0);
+        source_count(s);
+    }
+}
+
+// The connection of amqp10_connect may be in the middle of a transfer. Returns false for a failure.
+static bool visit_in_amqp10(const struct migration *m, json_t *queue)
+{
+    struct amqp10_wire *wire = amqp10_wire_open(&m->address, text_at(queue, "vhost"));
+    amqp10_wire_attach_receiver(wire, text_at(queue, "name"));
+    amqp10_wire_detach(wire);
+    const bool is_done = !wire->failure[0];
+    amqp10_wire_close(wire);
+    return is_done;
+}
+
 static bool renew_in_rabbitmq(struct migration *m, struct watched_queue *w)
 {
     struct source s;
     source_open_aside(&s, &m->address, text_at(w->queue, "vhost"), text_at(w->queue, "name"));
     const struct source_counts counts = source_count(&s);
     if (!s.failure[0]) {
-        w->messages = counts.consumers > 0 ? max_u64(w->messages, counts.ready) : counts.ready;
+        const bool may_have_more =
+            counts.consumers > 0 || (counts.ready == 0 && counting_doubts_zeros(m, w->queue));
+        w->messages = may_have_more ? max_u64(w->messages, counts.ready) : counts.ready;
     }
-    if (w->needs_consumer && counts.consumers == 0 && (counts.ready == 0 || w->may_return)) {
-        // Version 3 puts a requeued message behind all others, but not one whose channel closes.
-        source_visit(&s, migration_remote_version(m) >= VERSION_WITH_FREE_REQUEUE);
+    const bool is_due =
+        !s.failure[0] && w->needs_consumer && counts.consumers == 0 && (w->messages == 0 || w->may_visit);
+    const bool uses_amqp10 = amqp10_is_stored_remotely(m) && !renewal_takes_message(m);
+    if (is_due && !uses_amqp10) {
+        visit(m, &s);
     }
     source_close(&s);
-    return !source_lacks_queue(&s);
+    if (source_lacks_queue(&s)) {
+        return false;
+    }
+    w->has_failed = s.failure[0] || (is_due && uses_amqp10 && !visit_in_amqp10(m, w->queue));
+    return true;
 }
 
 static void renew(struct migration *m, struct watched_queue *w)
@@ -68,7 +112,7 @@ static void renew(struct migration *m, struct watched_queue *w)
     w->is_gone = !(w->is_in_warren ? renew_in_warren : renew_in_rabbitmq)(m, w);
     // One that has gone sooner was deleted by a client, or with its last consumer.
     const bool has_expired =
-        now_ms >= w->renewed_at_ms + w->period_ms || (w->needs_consumer && !w->may_return);
+        now_ms >= w->renewed_at_ms + w->period_ms || w->has_failed || (w->needs_consumer && !w->may_visit);
     if (w->is_gone && has_expired && !json_is_true(json_object_get(w->queue, "auto_delete"))) {
         losses_record(m, (struct loss){"expiry", w->queue, w->messages, NULL},
                       w->is_in_warren ? "the queue has expired in Warren"
@@ -106,7 +150,7 @@ static void watch_in_rabbitmq(struct migration *m, json_t *queue, int64_t delive
         .queue = queue,
         .is_destination = m->is_outward,
         .needs_consumer = migration_has_type(queue, "quorum"),
-        .may_return = is_requeue_free || delivery_limit < 0,
+        .may_visit = !renewal_takes_message(m) || is_requeue_free || delivery_limit < 0,
         .messages = m->is_outward ? 0 : count_or(restore_get(m->statistics, queue), "messages", 0)};
     watch(m, remote, period_ms);
 }
