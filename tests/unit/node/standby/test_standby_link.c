@@ -50,8 +50,10 @@ static void await_step(int step)
 {
     bool is_reached = false;
     world_watch_between_sites(fixture.world, span_str(STEP_TEXTS[step]), note_step, &is_reached);
-    for (const uint64_t end_ms = now_ms() + 10000; !is_reached; wait_ms(1)) {
+    const uint64_t end_ms = now_ms() + 10000;
+    while (!is_reached) {
         ck_assert_uint_lt(now_ms(), end_ms);
+        wait_ms(1);
     }
 }
 

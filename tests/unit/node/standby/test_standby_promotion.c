@@ -57,11 +57,13 @@ START_TEST(a_planned_promotion_under_load_keeps_every_message_in_order)
     follow();
     json_t *promoted = NULL;
     world_command(fixture.world, STANDBY, world_request("promote_standby", NULL), keep_answer, &promoted);
-    for (const uint64_t start_ms = now_ms(); !promoted; wait_ms(20)) {
+    const uint64_t start_ms = now_ms();
+    while (!promoted) {
         ck_assert_uint_lt(now_ms() - start_ms, 10000);
         for (int i = 0; i < QUEUES; i++) {
             publish_next(publishers[i], LOADED[i].name);
         }
+        wait_ms(20);
     }
     ck_assert(is_ok(promoted));
     json_decref(promoted);
