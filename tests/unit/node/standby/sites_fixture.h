@@ -11,10 +11,14 @@
 #define DAY_MS 86400000
 
 #define AWAIT(condition)                                                                                     \
-    for (const uint64_t end_ms = now_ms() + 150000; !(condition); wait_ms(50)) {                             \
-        ck_assert_msg(now_ms() < end_ms, "never true: %s; the last answer was %s", #condition,               \
-                      last_answer());                                                                        \
-    }
+    do {                                                                                                     \
+        const uint64_t end_ms = now_ms() + 150000;                                                           \
+        while (!(condition)) {                                                                               \
+            ck_assert_msg(now_ms() < end_ms, "never true: %s; the last answer was %s", #condition,           \
+                          last_answer());                                                                    \
+            wait_ms(50);                                                                                     \
+        }                                                                                                    \
+    } while (false)
 
 struct sites_setup {
     uint32_t primary_nodes, standby_nodes;

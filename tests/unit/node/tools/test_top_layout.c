@@ -106,21 +106,26 @@ static void press(uint32_t key)
     ck_assert(view_press(&view, &known, key));
 }
 
+static void assert_figure(struct figure figure, const char *expected)
+{
+    ck_assert_str_eq(figure.text, expected);
+}
+
 // ---- tests ----
 
 START_TEST(figures_are_short_and_unknown_ones_are_dashes)
 {
-    ck_assert_str_eq(figure_count(999999).text, "999,999");
-    ck_assert_str_eq(figure_count(1005).text, "1,005");
-    ck_assert_str_eq(figure_count(1250001).text, "1.3M");
-    ck_assert_str_eq(figure_count(999999999).text, "1.0G");
-    ck_assert_str_eq(figure_rate(0.4).text, "0.4");
-    ck_assert_str_eq(figure_rate(0).text, "0");
-    ck_assert_str_eq(figure_bytes(15e6).text, "15 MB");
-    ck_assert_str_eq(figure_duration(119).text, "119s");
-    ck_assert_str_eq(figure_duration(3 * 86400).text, "3d");
-    ck_assert_str_eq(figure_duration(FIGURE_UNKNOWN / 1000).text, "-");
-    ck_assert_str_eq(figure_bytes(figure_at(NULL, "absent")).text, "-");
+    assert_figure(figure_count(999999), "999,999");
+    assert_figure(figure_count(1005), "1,005");
+    assert_figure(figure_count(1250001), "1.3M");
+    assert_figure(figure_count(999999999), "1.0G");
+    assert_figure(figure_rate(0.4), "0.4");
+    assert_figure(figure_rate(0), "0");
+    assert_figure(figure_bytes(15e6), "15 MB");
+    assert_figure(figure_duration(119), "119s");
+    assert_figure(figure_duration(3 * 86400), "3d");
+    assert_figure(figure_duration(FIGURE_UNKNOWN / 1000), "-");
+    assert_figure(figure_bytes(figure_at(NULL, "absent")), "-");
 }
 END_TEST
 

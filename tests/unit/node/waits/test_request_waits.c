@@ -302,7 +302,8 @@ static json_t *operate(struct trial *t, const char *verb, json_t *document)
     json_t *request = world_request(verb, NULL), *answer = NULL;
     json_object_set_new(request, "document", document);
     world_command(fixture.world, t->node, request, keep_answer, &answer);
-    for (const uint64_t began_ns = world_sim(fixture.world)->now; !answer;) {
+    const uint64_t began_ns = world_sim(fixture.world)->now;
+    while (!answer) {
         trial_run_briefly(began_ns);
     }
     ck_assert_int_eq(json_integer_value(json_object_get(answer, "exit")), 0);
@@ -659,7 +660,8 @@ static void get_acknowledge_and_count_during_a_transfer(struct trial *t)
         wait_ms(SYNC_NS / SIM_MS / 8);
     }
     ck_assert_uint_eq(amqp09_declare_again(t, t->peer, true), BACKLOG_MESSAGES - t->steps - 1);
-    for (const uint64_t began_ns = world_sim(fixture.world)->now; is_transferred && !answer;) {
+    const uint64_t began_ns = world_sim(fixture.world)->now;
+    while (is_transferred && !answer) {
         trial_run_briefly(began_ns);
     }
     json_decref(answer);
