@@ -197,6 +197,24 @@ def test_two_runs_at_once_restart_each_node_once(three):
     assert restarts(three) == [1, 1, 1]
 
 
+@pytest.mark.long
+def test_a_question_that_a_restart_of_the_node_has_lost_is_asked_again(three, installation):
+    """Another run can restart a node while it checks its configuration for this one."""
+    held = installation.folder / "held"
+    installation.replace_server(f"""#!/bin/sh
+case "$*" in *n2.conf*--check-config) mkdir '{held}'; while [ -d '{held}' ]; do sleep 0.1; done;; esac
+exec '{build}/warren' "$@"
+""".encode())
+    with begin(three, "n1", ["rolling_restart", "--dry-run"]) as command:
+        wait_until(held.exists, "the check")
+        three.do("kill", "n2")
+        installation.replace_server(f"#!/bin/sh\nexec '{build}/warren' \"$@\"\n".encode())
+        held.rmdir()
+        three.do("start", "n2")
+        assert command.wait(2 * LIMIT_S) == 0, command.stderr.read()
+        assert "This would restart 3 of 3 nodes" in command.stdout.read()
+
+
 def fail_at_n3(cluster, installation):
     """The program that is installed meanwhile fails its check for n3, just before that node's turn."""
     count = installation.folder / "checks"

@@ -122,7 +122,9 @@ static json_t *take_step(struct run *r, const struct step *step, const char *nod
     const struct command *c = r->target->command;
     const uint64_t limit_ms =
         min_u64(step->limit_ms > 0 ? step->limit_ms : UINT64_MAX, command_timeout_ms(c));
-    const uint64_t deadline_ms = client_now_ms() + limit_ms;
+    const uint64_t timeout_at_ms = client_now_ms() + command_timeout_ms(c);
+    uint64_t deadline_ms = client_now_ms() + limit_ms;
+    bool has_lost_answer = false;
     json_t *request = request_for(r, node, step->verb, args), *result = NULL;
     struct retry retry = {0};
     progress_line_begin_wait("%s %s", node, step->purpose);
@@ -133,6 +135,11 @@ static json_t *take_step(struct run *r, const struct step *step, const char *nod
         }
         json_t *answer = ask(r, request, step->answer_ms), *object = json_object_get(answer, "object");
         r->error = lasting_error(node, answer);
+        // A node that another run restarts loses the request, and the wait for it can outlast the limit.
+        if (flag_at(answer, "unanswered") && !has_lost_answer) {
+            has_lost_answer = true;
+            deadline_ms = min_u64(client_now_ms() + limit_ms, timeout_at_ms);
+        }
         if (object && strcmp(text_at(object, "state"), "waiting") != 0) {
             result = json_incref(object);
         } else if (!r->error && client_now_ms() >= deadline_ms) {
