@@ -74,7 +74,12 @@ def arm64_unit_programs(cross_make):
     cross_make("unit-programs")
 
 
-@pytest.mark.parametrize("source", sorted(glob.glob("tests/unit/**/test_*.c", root_dir=top, recursive=True)))
+# qemu-user passes on only the first four bytes of SO_MEMINFO, so no program can measure a socket under it.
+NEEDS_KERNEL = {"tests/unit/base/test_socket_share.c"}
+UNIT_TESTS = set(glob.glob("tests/unit/**/test_*.c", root_dir=top, recursive=True))
+
+
+@pytest.mark.parametrize("source", sorted(UNIT_TESTS - NEEDS_KERNEL))
 def test_a_unit_test_passes_on_arm64(arm64_unit_programs, source):
     output = run(*QEMU, ARM64 / source.removesuffix(".c"), env={"CK_TIMEOUT_MULTIPLIER": "30"})
     assert re.search(r"Checks: [1-9]\d*, Failures: 0, Errors: 0", output)
