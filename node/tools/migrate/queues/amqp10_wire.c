@@ -123,6 +123,8 @@ static void on_open(struct amqp10_wire *w, const struct amqp10_composite *offer)
     if (amqp10_has(offer, OPEN_FRAME_MAX)) {
         w->frame_max = min_u32(max_u32(amqp10_uint(offer, OPEN_FRAME_MAX), AMQP10_FRAME_MAX_MIN), FRAME_MAX);
     }
+    w->channel_max =
+        amqp10_has(offer, OPEN_CHANNEL_MAX) ? (uint16_t)amqp10_uint(offer, OPEN_CHANNEL_MAX) : UINT16_MAX;
     if (amqp10_uint(offer, OPEN_IDLE_MS) > 0) {
         wire_heartbeat_start(&w->heartbeat, &w->socket, span_of(empty, sizeof(empty)),
                              amqp10_uint(offer, OPEN_IDLE_MS));
@@ -212,7 +214,7 @@ static void await(struct amqp10_wire *w, enum amqp10_code code)
 
 static struct amqp10_writer begin_frame(struct amqp10_wire *w, enum amqp10_code code)
 {
-    return amqp10_frame_begin(&w->socket.out, 0, code);
+    return amqp10_frame_begin(&w->socket.out, code == AMQP10_CLOSE ? 0 : w->channel, code);
 }
 
 static void add_bytes(struct amqp10_writer *f, enum amqp10_type type, struct span bytes)
@@ -310,6 +312,8 @@ bool amqp10_wire_is_alive(struct amqp10_wire *w)
 {
     struct amqp10_writer f = begin_frame(w, AMQP10_END);
     call(w, &f, AMQP10_END);
+    // RabbitMQ 4.0 frees a channel only some time after its answer, and ignores a begin on it until then.
+    w->channel = w->channel < w->channel_max ? w->channel + 1 : 0;
     begin_session(w);
     return is_open(w);
 }

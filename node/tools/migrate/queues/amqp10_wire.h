@@ -22,6 +22,7 @@ struct amqp10_wire {
     bool has_alarm;           // The failure is a wait in vain for a broker with an alarm.
     enum amqp10_code awaited;
     uint32_t frame_max;
+    uint16_t channel, channel_max;
     uint32_t next_incoming, next_outgoing, peer_window;  // Of the session, in frames.
     uint32_t next_id;                                    // Of the deliveries that we send.
 
