@@ -1,13 +1,12 @@
 """A source that is silent, or counts no message, may still have some."""
 import contextlib
 import itertools
-import time
 
 import pytest
 
 from injection import injected_in_process, needs_strace
 from real_rabbitmq import rabbitmq_cluster
-from switch import Switch, delete, kill, lone_broker, put, without_plugin
+from switch import Switch, delete, lone_broker, put, without_plugin
 from waiting import LIMIT_S
 from warren import Cluster
 
@@ -230,41 +229,9 @@ def test_a_false_count_costs_no_message_a_delivery(uncounted, single, arguments)
         assert [(body, method.redelivered) for method, _, body in s.take(uncounted, "q")] == [(b"1", False)]
 
 
-def sort_queues(definitions):
-    definitions["queues"].sort(key=lambda queue: queue["name"])
-
-
-@pytest.fixture(scope="module", params=["3.13.7", "4.0", "4.3"])
-def counted(request):
-    with lone_broker(request.param) as other:
-        yield other
-
-
 @pytest.mark.alone
-def test_a_queue_with_a_delivery_limit_neither_expires_nor_loses_a_delivery_while_it_waits(counted, single):
-    """The queues before it are held up for longer than its period."""
-    period_s = 30
-    with Switch(counted, single) as s:
-        for number in range(8):
-            s.fill(counted, f"a{number}", "classic", [1])
-        for queue, arguments in ("default", {}), ("own", {"x-delivery-limit": 5}):
-            s.fill(counted, queue, "quorum", [1], {"x-expires": period_s * 1000, **arguments})
-        seen = []
-
-        def is_due(data):
-            if b"load_messages" in data:
-                seen.append(time.sleep(period_s / 5))
-            return len(seen) == 8
-        with s.edited_answers(definitions=sort_queues):
-            assert s.interrupt(is_due, kill, "--from")
-        for queue in "default", "own":
-            assert [method.redelivered for method, _, _ in s.take(counted, queue)] == [False], queue
-
-
-@pytest.mark.alone
-@pytest.mark.parametrize("counted", ["4.3"], indirect=True)
-def test_an_empty_queue_cannot_be_checked_without_a_second_connection(counted, single):
-    with Switch(counted, single) as s:
+def test_an_empty_queue_cannot_be_checked_without_a_second_connection(single):
+    with lone_broker("4.3") as counted, Switch(counted, single) as s:
         s.fill(counted, "q", "quorum", [])
         put(counted, "user-limits", s.mover, "max-connections", value=1)
         rows = s.run("--from", code=75)
@@ -272,3 +239,15 @@ def test_an_empty_queue_cannot_be_checked_without_a_second_connection(counted, s
         refused = s.call("--from", "--cutover", "--accept-loss")
         assert refused.returncode == 69 and "second connection" in refused.stdout + refused.stderr
         assert s.served(counted, ["amqp"])
+
+
+@pytest.mark.alone
+def test_one_connection_checks_many_empty_queues(single):
+    """RabbitMQ 4.0 can ignore a session that begins on the channel of one that has just ended."""
+    with lone_broker("4.0") as other, Switch(other, single) as s:
+        for number in range(50):
+            s.fill(other, f"q{number}", "quorum", [])
+        for _ in range(5):
+            s.run("--from", "-t", "10")
+        log = "".join(file.read_text() for file in other.home.glob("log/*.log"))
+        assert log.count("Connection from AMQP 1.0 container") == 5

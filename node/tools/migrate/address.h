@@ -5,6 +5,9 @@
 
 enum { IMPORT_TIMEOUT_MS = 600000 };  // The least time that either broker gets for an import.
 
+// The first may be in the middle of a transfer when a queue must be renewed (expiry.h).
+enum amqp10_purpose { AMQP10_FOR_MESSAGES, AMQP10_FOR_RENEWALS, AMQP10_PURPOSES };
+
 // The strings are owned. Only `password` holds the password.
 struct address {
     char *http;  // The base URL, without a user and without a slash at its end.
@@ -14,13 +17,13 @@ struct address {
     char *stream_host;  // NULL unless --stream-url has given it.
     int stream_port;    // 0 if it is not known.
     bool is_https, is_amqps, is_stream_tls;
-    bool is_amqp_named;          // By --amqp.
-    json_t *proofs;              // See listener_proof.c.
-    struct buf stream_wires;     // See stream_pool.h.
-    struct amqp10_wire *amqp10;  // See amqp10_access.h. It may be NULL.
-    const char *ca_file;         // Borrowed. NULL means the system's certificates.
-    uint32_t timeout_ms;         // For each single answer.
-    void *curl;                  // A multi handle, which keeps the HTTP connection between requests.
+    bool is_amqp_named;       // By --amqp.
+    json_t *proofs;           // See listener_proof.c.
+    struct buf stream_wires;  // See stream_pool.h.
+    const char *ca_file;      // Borrowed. NULL means the system's certificates.
+    uint32_t timeout_ms;      // For each single answer.
+    void *curl;               // A multi handle, which keeps the HTTP connection between requests.
+    struct amqp10_wire *amqp10[AMQP10_PURPOSES];  // See amqp10_access.h. Each may be NULL.
     // Unless NULL, source_open uses this connection, because the vhost accepts no new one (source_hold).
     struct source *held;
     void (*before_request)(void *ctx);  // Unless NULL, it is called before each HTTP request.

@@ -50,6 +50,7 @@ struct migration {
     json_t *loss_rows;                // The rows of both, which end the report.
     struct buf watched;               // See expiry.c.
     uint64_t renew_at_ms;
+    bool is_renewal_refused;
 
     // The rest is for a cutover, which runs several passes and calls migration_reset between them.
     struct remote_vhost *remote;  // NULL in any other run.

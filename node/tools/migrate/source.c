@@ -130,8 +130,10 @@ json_t *source_hold(struct address *a, const char *vhost)
 void source_release(struct address *a)
 {
     stream_pool_release(a);
-    amqp10_wire_close(a->amqp10);
-    a->amqp10 = NULL;
+    for (size_t i = 0; i < AMQP10_PURPOSES; i++) {
+        amqp10_wire_close(a->amqp10[i]);
+        a->amqp10[i] = NULL;
+    }
     if (a->held) {
         log_out(a->held);
         free(a->held);

@@ -323,6 +323,13 @@ static json_t *connect_amqp10(struct cutover *c)
                      "%s. With " BALANCE_FLAG ", any messages of AMQP 1.0 move as AMQP 0-9-1", failure);
 }
 
+// An abort goes on in any case, since it is what gives the queues their clients back.
+static json_t *keep_queues_alive(struct cutover *c)
+{
+    expiry_watch(c->migration);
+    return c->migration->is_abort ? nullptr : expiry_check_connection(c->migration);
+}
+
 // Copying may have taken long. The listing fails if our connection has not outlasted it.
 static json_t *check_again(struct cutover *c)
 {
@@ -334,6 +341,7 @@ static json_t *check_again(struct cutover *c)
     json_decref(clients);
     error = error ? error : cutover_foresee_closing(c);
     error = error ? error : connect_amqp10(c);
+    error = error || c->is_outward ? error : keep_queues_alive(c);
     return error ? error : check_losses(c);
 }
 
@@ -396,10 +404,8 @@ static json_t *move_everything(struct cutover *c)
     json_t *error = c->is_outward ? NULL : cutover_check_remote_nodes(c);
     error = error ? error : pass_definitions(c, false);
     error = error || c->is_outward ? error : cutover_check_remote_nodes(c);
-    if (!error) {
-        expiry_watch(c->migration);
-        error = pass_messages(c);
-    }
+    error = error ? error : keep_queues_alive(c);
+    error = error ? error : pass_messages(c);
     error = error || !c->is_outward ? error : cutover_count_drops(c);
     error = error ? error : migration_import_links(c->migration);
     expiry_finish(c->migration);

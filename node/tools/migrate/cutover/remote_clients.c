@@ -32,14 +32,18 @@ static bool is_held(const struct address *a, json_t *client)
     return is_ours;
 }
 
-// Unlike the others, this connection is made again if it has ended, so it need not be listed.
+// Unlike the others, these connections are made again if they have ended, so they need not be listed.
 static bool is_own_amqp10(const struct address *a, json_t *client)
 {
     const char *name = text_at(json_object_get(client, "client_properties"), "connection_name");
     if (span_starts_with(span_str(name), a->connection_name)) {
         return strcmp(name + strlen(a->connection_name), AMQP10_WIRE_SUFFIX) == 0;
     }
-    return a->amqp10 && listed_connection_is_from(client, a->amqp10->socket.fd);
+    bool is_ours = false;
+    for (size_t i = 0; !is_ours && i < AMQP10_PURPOSES; i++) {
+        is_ours = a->amqp10[i] && listed_connection_is_from(client, a->amqp10[i]->socket.fd);
+    }
+    return is_ours;
 }
 
 // Takes `all`.
@@ -122,7 +126,7 @@ json_t *remote_clients_survey(struct remote_vhost *v, json_t *overview)
 }
 
 // The first list is current, and the second has more about each connection.
-static json_t *list_once(struct remote_vhost *v, json_t *clients, size_t *held, bool *has_amqp10)
+static json_t *list_once(struct remote_vhost *v, json_t *clients, size_t *held, size_t *amqp10)
 {
     json_t *by_name = json_object(), *client;
     json_t *all = NULL, *error = add_newest(v, by_name);
@@ -134,7 +138,7 @@ static json_t *list_once(struct remote_vhost *v, json_t *clients, size_t *held, 
     json_object_foreach(by_name, name, client)
     {
         if (is_own_amqp10(v->address, client)) {
-            *has_amqp10 = true;
+            (*amqp10)++;
             continue;
         }
         if (is_held(v->address, client)) {
@@ -148,10 +152,13 @@ static json_t *list_once(struct remote_vhost *v, json_t *clients, size_t *held, 
 }
 
 // Behind NAT, our new AMQP 1.0 connection looks like a client's until the statistics show its properties.
-static bool may_include_own_amqp10(const struct remote_vhost *v, json_t *clients)
+static bool may_include_own_amqp10(const struct remote_vhost *v, json_t *clients, size_t recognised)
 {
-    const struct address *a = v->address;
-    if (!a->amqp10 || a->amqp10->socket.fd < 0 || !migration_remote_has_statistics(v->migration)) {
+    size_t open = 0;
+    for (size_t i = 0; i < AMQP10_PURPOSES; i++) {
+        open += v->address->amqp10[i] && v->address->amqp10[i]->socket.fd >= 0;
+    }
+    if (recognised >= open || !migration_remote_has_statistics(v->migration)) {
         return false;
     }
     for (size_t i = 0; i < json_array_size(clients); i++) {
@@ -170,11 +177,10 @@ json_t *remote_clients_list(struct remote_vhost *v, json_t **clients)
     struct retry retry = {0};
     for (bool is_last = false; !is_last;) {
         is_last = client_now_ms() >= deadline_ms;
-        size_t held = 0;
-        bool has_amqp10 = false;
-        json_t *error = list_once(v, *clients, &held, &has_amqp10);
+        size_t held = 0, amqp10 = 0;
+        json_t *error = list_once(v, *clients, &held, &amqp10);
         const bool has_held = held > 0 && stream_pool_socket(v->address, held - 1) < 0;
-        const bool is_clear = has_amqp10 || is_last || !may_include_own_amqp10(v, *clients);
+        const bool is_clear = is_last || !may_include_own_amqp10(v, *clients, amqp10);
         if (error || ((has_held || !v->address->held) && is_clear)) {
             return error;
         }

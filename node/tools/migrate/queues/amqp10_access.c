@@ -11,31 +11,61 @@ bool amqp10_is_stored_remotely(const struct migration *m)
     return migration_remote_version(m) >= 400;
 }
 
-static bool dial(void *migration, const char *vhost)
+struct dialling {
+    struct address *address;
+    struct amqp10_wire **wire;
+};
+
+static bool dial(void *dialling, const char *vhost)
 {
-    struct address *a = &((struct migration *)migration)->address;
-    amqp10_wire_close(a->amqp10);
-    a->amqp10 = amqp10_wire_open(a, vhost);
-    return !a->amqp10->failure[0];
+    const struct dialling *d = dialling;
+    amqp10_wire_close(*d->wire);
+    *d->wire = amqp10_wire_open(d->address, vhost);
+    return !(*d->wire)->failure[0];
+}
+
+static struct amqp10_wire *connect_for(struct migration *m, enum amqp10_purpose purpose, const char *vhost)
+{
+    struct amqp10_wire **wire = &m->address.amqp10[purpose];
+    if (*wire && strcmp((*wire)->vhost, vhost) == 0 && amqp10_wire_is_alive(*wire)) {
+        return *wire;
+    }
+    struct dialling dialling = {&m->address, wire};
+    // Where a cutover only moves leftovers out of Warren, RabbitMQ is open.
+    if (dial(&dialling, vhost) || !m->is_closed) {
+        return *wire;
+    }
+    const uint64_t renew_at_ms = m->renew_at_ms;
+    m->renew_at_ms = UINT64_MAX;  // A renewal could begin another admission within this one.
+    json_t *error = remote_vhost_admit(m->remote, dial, &dialling);
+    m->renew_at_ms = renew_at_ms;
+    if (error) {
+        load_socket_close(&(*wire)->socket);
+        snprintf((*wire)->failure, sizeof((*wire)->failure), "%s", text_at(error, "error"));
+    }
+    json_decref(error);
+    return *wire;
 }
 
 struct amqp10_wire *amqp10_connect(struct migration *m, const char *vhost)
 {
-    struct address *a = &m->address;
-    if (a->amqp10 && strcmp(a->amqp10->vhost, vhost) == 0 && amqp10_wire_is_alive(a->amqp10)) {
-        return a->amqp10;
+    return connect_for(m, AMQP10_FOR_MESSAGES, vhost);
+}
+
+struct amqp10_wire *amqp10_connect_for_renewals(struct migration *m, const char *vhost)
+{
+    if (m->address.held && !m->address.amqp10[AMQP10_FOR_MESSAGES]) {
+        amqp10_connect(m, vhost);  // It matters more, if a limit allows only one of the two.
     }
-    // Where a cutover only moves leftovers out of Warren, RabbitMQ is open.
-    if (dial(m, vhost) || !m->is_closed) {
-        return a->amqp10;
+    return connect_for(m, AMQP10_FOR_RENEWALS, vhost);
+}
+
+void amqp10_release_for_renewals(struct migration *m)
+{
+    if (!m->address.held) {
+        amqp10_wire_close(m->address.amqp10[AMQP10_FOR_RENEWALS]);
+        m->address.amqp10[AMQP10_FOR_RENEWALS] = nullptr;
     }
-    json_t *error = remote_vhost_admit(m->remote, dial, m);
-    if (error) {
-        load_socket_close(&a->amqp10->socket);
-        snprintf(a->amqp10->failure, sizeof(a->amqp10->failure), "%s", text_at(error, "error"));
-    }
-    json_decref(error);
-    return a->amqp10;
 }
 
 // ---- queues ----

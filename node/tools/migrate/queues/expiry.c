@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A passive declaration renews a classic queue of RabbitMQ. A quorum queue is renewed only by a consumer, so
-// one is started and cancelled. That consumer has no credit, which from version 4 on needs a connection in
-// AMQP 1.0. A cutover admits no such further connection, so there it may be sent one message, which goes back
-// to the head of the queue.
+// A passive declaration renews every queue but a quorum queue of RabbitMQ. For that, a consumer is started
+// and cancelled. It has no credit, which from version 4 on needs a connection in AMQP 1.0.
 #include "node/tools/migrate/queues/expiry.h"
 #include "node/base/minmax.h"
 #include "node/mgmt/fields.h"
@@ -18,7 +16,6 @@ struct watched_queue {
     json_t *queue;
     bool is_in_warren, is_destination;
     bool needs_consumer;
-    bool may_visit;   // That consumer cannot make the queue drop a message.
     bool has_failed;  // The last renewal has.
     bool is_gone;
     uint64_t period_ms, renewed_at_ms;
@@ -51,34 +48,29 @@ static bool renew_in_warren(struct migration *m, struct watched_queue *w)
     return exists;
 }
 
-static bool renewal_takes_message(const struct migration *m)
+// A cutover tries once for each expiry_watch, because a refusal takes seconds, and may lift the vhost's
+// limit.
+static struct amqp10_wire *connect_unless_refused(struct migration *m, json_t *queue)
 {
-    return m->remote && amqp10_is_stored_remotely(m);
+    if (m->is_renewal_refused) {
+        return nullptr;
+    }
+    struct amqp10_wire *wire = amqp10_connect_for_renewals(m, text_at(queue, "vhost"));
+    m->is_renewal_refused = m->address.held && wire->failure[0];
+    return wire;
 }
 
-// This and the next start a consumer and cancel it.
-static void visit(const struct migration *m, struct source *s)
+// Starts a consumer and cancels it. Returns false for a failure.
+static bool visit_in_amqp10(struct migration *m, json_t *queue)
 {
-    if (amqp10_is_stored_remotely(m)) {
-        source_consume(s, 1);
-    } else {
-        source_consume_without_credit(s);
+    struct amqp10_wire *wire = connect_unless_refused(m, queue);
+    if (!wire) {
+        return false;
     }
-    source_leave(s);
-    if (migration_remote_version(m) >= VERSION_WITH_FREE_REQUEUE) {  // Or else the channel's end does it.
-        source_requeue(s, 0);
-        source_count(s);
-    }
-}
-
-// The connection of amqp10_connect may be in the middle of a transfer. Returns false for a failure.
-static bool visit_in_amqp10(const struct migration *m, json_t *queue)
-{
-    struct amqp10_wire *wire = amqp10_wire_open(&m->address, text_at(queue, "vhost"));
     amqp10_wire_attach_receiver(wire, text_at(queue, "name"));
     amqp10_wire_detach(wire);
     const bool is_done = !wire->failure[0];
-    amqp10_wire_close(wire);
+    amqp10_release_for_renewals(m);
     return is_done;
 }
 
@@ -92,11 +84,11 @@ static bool renew_in_rabbitmq(struct migration *m, struct watched_queue *w)
             counts.consumers > 0 || (counts.ready == 0 && counting_doubts_zeros(m, w->queue));
         w->messages = may_have_more ? max_u64(w->messages, counts.ready) : counts.ready;
     }
-    const bool is_due =
-        !s.failure[0] && w->needs_consumer && counts.consumers == 0 && (w->messages == 0 || w->may_visit);
-    const bool uses_amqp10 = amqp10_is_stored_remotely(m) && !renewal_takes_message(m);
+    const bool is_due = !s.failure[0] && w->needs_consumer && counts.consumers == 0;
+    const bool uses_amqp10 = amqp10_is_stored_remotely(m);
     if (is_due && !uses_amqp10) {
-        visit(m, &s);
+        source_consume_without_credit(&s);
+        source_leave(&s);
     }
     source_close(&s);
     if (source_lacks_queue(&s)) {
@@ -111,8 +103,7 @@ static void renew(struct migration *m, struct watched_queue *w)
     const uint64_t now_ms = client_now_ms();
     w->is_gone = !(w->is_in_warren ? renew_in_warren : renew_in_rabbitmq)(m, w);
     // One that has gone sooner was deleted by a client, or with its last consumer.
-    const bool has_expired =
-        now_ms >= w->renewed_at_ms + w->period_ms || w->has_failed || (w->needs_consumer && !w->may_visit);
+    const bool has_expired = now_ms >= w->renewed_at_ms + w->period_ms || w->has_failed;
     if (w->is_gone && has_expired && !json_is_true(json_object_get(w->queue, "auto_delete"))) {
         losses_record(m, (struct loss){"expiry", w->queue, w->messages, NULL},
                       w->is_in_warren ? "the queue has expired in Warren"
@@ -143,14 +134,12 @@ static void watch(struct migration *m, struct watched_queue w, int64_t period_ms
     }
 }
 
-static void watch_in_rabbitmq(struct migration *m, json_t *queue, int64_t delivery_limit, int64_t period_ms)
+static void watch_in_rabbitmq(struct migration *m, json_t *queue, int64_t period_ms)
 {
-    const bool is_requeue_free = migration_remote_version(m) >= VERSION_WITH_FREE_REQUEUE;
     const struct watched_queue remote = {
         .queue = queue,
         .is_destination = m->is_outward,
-        .needs_consumer = migration_has_type(queue, "quorum"),
-        .may_visit = !renewal_takes_message(m) || is_requeue_free || delivery_limit < 0,
+        .needs_consumer = migration_has_type(queue, "quorum") && !migration_remote_is_warren(m),
         .messages = m->is_outward ? 0 : count_or(restore_get(m->statistics, queue), "messages", 0)};
     watch(m, remote, period_ms);
 }
@@ -192,7 +181,19 @@ static void watch_listed(struct migration *m)
         }
         json_t *arguments = json_object_get(queue, "arguments");
         json_t *policy = json_object_get(queue, "effective_policy_definition");
-        watch_in_rabbitmq(m, queue, delivery_limit_of(arguments, policy), period_of(arguments, policy));
+        watch_in_rabbitmq(m, queue, period_of(arguments, policy));
+    }
+}
+
+// A cutover connects while the vhost admits it, also for a queue that still has consumers.
+static void connect_in_advance(struct migration *m)
+{
+    for (size_t i = 0; m->address.held && amqp10_is_stored_remotely(m) && i < watched_count(m); i++) {
+        const struct watched_queue *w = first_watched(m) + i;
+        if (w->needs_consumer && !w->is_gone) {
+            connect_unless_refused(m, w->queue);
+            return;
+        }
     }
 }
 
@@ -201,6 +202,7 @@ void expiry_watch(struct migration *m)
     if (m->command->is_dry_run) {
         return;
     }
+    m->is_renewal_refused = false;
     m->renew_at_ms = UINT64_MAX;
     if (m->remote && !m->plan.origin) {
         watch_listed(m);
@@ -210,15 +212,24 @@ void expiry_watch(struct migration *m)
     json_array_foreach(m->queues, i, queue)
     {
         if (m->is_outward || !command_has_flag(m->command, "copy")) {
-            watch_in_rabbitmq(m, queue, migration_own_delivery_limit(m, queue),
-                              migration_remote_limits(m, queue).expires_ms);
+            watch_in_rabbitmq(m, queue, migration_remote_limits(m, queue).expires_ms);
         }
         if (!m->is_outward && !m->remote) {
             watch(m, (struct watched_queue){.queue = queue, .is_in_warren = true, .is_destination = true},
                   import_plan_limits(&m->plan, queue).expires_ms);
         }
     }
+    connect_in_advance(m);
     m->renew_at_ms = 0;
+}
+
+json_t *expiry_check_connection(const struct migration *m)
+{
+    if (!m->is_renewal_refused) {
+        return nullptr;
+    }
+    return cli_error(EXIT_UNAVAILABLE, "%s. Quorum queues that can expire need this third connection",
+                     m->address.amqp10[AMQP10_FOR_RENEWALS]->failure);
 }
 
 void expiry_renew_due(struct migration *m)
@@ -256,7 +267,7 @@ void expiry_finish(struct migration *m)
     m->renew_at_ms = UINT64_MAX;
     for (size_t i = 0; i < watched_count(m); i++) {
         struct watched_queue *w = first_watched(m) + i;
-        // A quorum queue that has most of its period left is spared the redelivery of its first message.
+        // A quorum queue with most of its period left gets no consumer, which shortens a cutover's pause.
         w->needs_consumer &= client_now_ms() >= w->renewed_at_ms + w->period_ms / RENEWALS_PER_PERIOD;
         if (!w->is_gone && !m->is_cut_off) {
             renew(m, w);

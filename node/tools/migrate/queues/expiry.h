@@ -10,6 +10,8 @@
 void expiry_note_policies(struct migration *m, json_t *definitions);
 // Renews those of `queues` that can expire, and from then on whenever expiry_renew_due finds it necessary.
 void expiry_watch(struct migration *m);
+// Call it just after that. It returns an error answer if a cutover has no connection to renew some of them.
+json_t *expiry_check_connection(const struct migration *m);
 // Call it at least several times a second. It may run while a queue is being transferred.
 void expiry_renew_due(struct migration *m);
 // Notes that so many messages have moved, which matters if the queue expires nevertheless.
