@@ -22,8 +22,8 @@ def near_node():
 
 
 @pytest.fixture(scope="module")
-def far_node():
-    with RabbitMQ("4.2.5") as running:
+def far_node(request):
+    with RabbitMQ(getattr(request, "param", "4.2.5")) as running:
         yield running
 
 
@@ -58,10 +58,11 @@ def is_asked_for_a_message(far):
                             lists:keymember(dequeue, 2, Stack) end, rabbit_channel:list()).""")
 
 
-@pytest.mark.parametrize("is_single_active", [False, True])
-def test_a_queue_that_does_not_answer_is_not_taken_for_empty(sites, is_single_active):
+@pytest.mark.parametrize("far_node, arguments", [("4.2.5", {}), ("4.2.5", {"single_active_consumer": True}),
+                                                 ("4.3", {"delivery_limit": 0})], indirect=["far_node"])
+def test_a_queue_that_does_not_answer_is_not_taken_for_empty(sites, arguments):
     near, far = sites
-    far.queue("in", single_active_consumer=is_single_active)
+    far.queue("in", **arguments)
     far.fill("in", BODIES)
     far.await_ready("in", len(BODIES))
     with_queue_process(far, "sys:suspend(Name)")

@@ -320,8 +320,9 @@ static void on_reply(struct amqp09_end *a, uint16_t channel, const struct amqp_m
     } else if (m->id == AMQP_BASIC_GET_OK_ID) {
         counts.messages = min_u32(m->basic_get_ok.message_count, UINT32_MAX - 1) + 1;
         a->has_tried = true;
-        amqp_send_basic_reject(&a->socket.conn.out, channel,
-                               &(struct amqp_basic_reject){m->basic_get_ok.delivery_tag, .requeue = true});
+        // RabbitMQ 4.3 counts a rejection as a failed delivery, but not this.
+        amqp_send_basic_nack(&a->socket.conn.out, channel,
+                             &(struct amqp_basic_nack){m->basic_get_ok.delivery_tag, .requeue = true});
     } else if (r->action == LINK_WATCH) {
         a->is_watching = true;
     } else if (r->action == LINK_UNWATCH) {
