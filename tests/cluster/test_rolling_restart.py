@@ -198,8 +198,9 @@ def test_two_runs_at_once_restart_each_node_once(three):
 
 
 @pytest.mark.long
-def test_a_question_that_a_restart_of_the_node_has_lost_is_asked_again(three, installation):
-    """Another run can restart a node while it checks its configuration for this one."""
+@pytest.mark.parametrize("restarted", ["n1", "n2"])
+def test_a_question_that_a_restart_of_the_node_has_lost_is_asked_again(three, installation, restarted):
+    """Another run can restart n2 while it checks its configuration for this one, or n1, which has asked."""
     held = installation.folder / "held"
     installation.replace_server(f"""#!/bin/sh
 case "$*" in *n2.conf*--check-config) mkdir '{held}'; while [ -d '{held}' ]; do sleep 0.1; done;; esac
@@ -207,10 +208,11 @@ exec '{build}/warren' "$@"
 """.encode())
     with begin(three, "n1", ["rolling_restart", "--dry-run"]) as command:
         wait_until(held.exists, "the check")
-        three.do("kill", "n2")
+        time.sleep(11 if restarted == "n1" else 0)  # The command repeats that question for 10 s.
+        three.do("kill", restarted)
         installation.replace_server(f"#!/bin/sh\nexec '{build}/warren' \"$@\"\n".encode())
         held.rmdir()
-        three.do("start", "n2")
+        three.do("start", restarted)
         assert command.wait(2 * LIMIT_S) == 0, command.stderr.read()
         assert "This would restart 3 of 3 nodes" in command.stdout.read()
 

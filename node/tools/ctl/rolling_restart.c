@@ -136,7 +136,8 @@ static json_t *take_step(struct run *r, const struct step *step, const char *nod
         json_t *answer = ask(r, request, step->answer_ms), *object = json_object_get(answer, "object");
         r->error = lasting_error(node, answer);
         // A node that another run restarts loses the request, and the wait for it can outlast the limit.
-        if (flag_at(answer, "unanswered") && !has_lost_answer) {
+        const bool is_lost = flag_at(answer, "unanswered") || flag_at(answer, "disconnected");
+        if (is_lost && step->answer_ms > step->limit_ms && !has_lost_answer) {
             has_lost_answer = true;
             deadline_ms = min_u64(client_now_ms() + limit_ms, timeout_at_ms);
         }
