@@ -136,5 +136,19 @@ def test_an_abort_that_cannot_renew_it_returns_the_messages(lasting):
         return any(seen) and b"set_vhost_state" in data
     assert s.interrupt(is_commit, kill, "--from", "--cutover")
     limit_connections(s, 2)
-    s.run("--from", "--abort")
+    assert ("expiry", "own", "warning") in s.run("--from", "--abort")
     assert [s.numbers(s.other, queue) for queue in WAITING] == [[1]] * len(WAITING)
+
+
+@newest_only
+def test_fetching_leftovers_lifts_the_limit_only_once(lasting):
+    """Each further connection would cost seconds in which no queue is renewed."""
+    s, lifts = lasting, []
+    s.run("--from", "--cutover")
+    delete(s.other, "vhost-limits", s.vhost, "max-connections")
+    s.add_user(s.other, s.user)
+    s.fill(s.other, "own", "quorum", [2], {"x-expires": 3_600_000})
+    s.interrupt(lambda data: lifts.append(b"PUT /api/vhost-limits" in data and b"-1}" in data), None,
+                "--from", "--cutover")
+    assert s.numbers(s.warren, "own") == [1, 2]
+    assert sum(lifts) == 1

@@ -55,6 +55,7 @@ struct migration {
     // The rest is for a cutover, which runs several passes and calls migration_reset between them.
     struct remote_vhost *remote;  // NULL in any other run.
     bool is_closed;               // Neither broker has clients.
+    bool is_admitting;            // The other broker's limit is being lifted for a connection of ours.
     bool is_abort;                // Streams are left alone.
     bool declares_missing;    // A queue that the destination lacks is declared, although only messages move.
     json_t *copied, *agreed;  // See sync.h.

@@ -507,9 +507,13 @@ static json_t *fetch_leftovers(struct cutover *c)
     error = error ? error : remote_vhost_close(&c->remote);
     error = error ? error : remote_vhost_grant(&c->remote, false);
     error = error ? error : remote_vhost_enter(&c->remote);
+    if (!error) {
+        expiry_watch(m);
+    }
     error = error ? error : remote_vhost_close(&c->remote);
     m->is_closed = !error;
     error = error ? error : move_everything(c);
+    expiry_finish(m);
     if (error) {
         json_decref(remote_vhost_withdraw(&c->remote));
         return error;

@@ -27,7 +27,8 @@ static bool dial(void *dialling, const char *vhost)
 static struct amqp10_wire *connect_for(struct migration *m, enum amqp10_purpose purpose, const char *vhost)
 {
     struct amqp10_wire **wire = &m->address.amqp10[purpose];
-    if (*wire && strcmp((*wire)->vhost, vhost) == 0 && amqp10_wire_is_alive(*wire)) {
+    // A renewal that is due during an admission must not begin another.
+    if (*wire && (m->is_admitting || (strcmp((*wire)->vhost, vhost) == 0 && amqp10_wire_is_alive(*wire)))) {
         return *wire;
     }
     struct dialling dialling = {&m->address, wire};
@@ -35,10 +36,9 @@ static struct amqp10_wire *connect_for(struct migration *m, enum amqp10_purpose 
     if (dial(&dialling, vhost) || !m->is_closed) {
         return *wire;
     }
-    const uint64_t renew_at_ms = m->renew_at_ms;
-    m->renew_at_ms = UINT64_MAX;  // A renewal could begin another admission within this one.
+    m->is_admitting = true;
     json_t *error = remote_vhost_admit(m->remote, dial, &dialling);
-    m->renew_at_ms = renew_at_ms;
+    m->is_admitting = false;
     if (error) {
         load_socket_close(&(*wire)->socket);
         snprintf((*wire)->failure, sizeof((*wire)->failure), "%s", text_at(error, "error"));

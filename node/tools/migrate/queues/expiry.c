@@ -18,6 +18,7 @@ struct watched_queue {
     bool needs_consumer;
     bool has_failed;  // The last renewal has.
     bool is_gone;
+    bool is_new;  // expiry_watch has yet to renew it.
     uint64_t period_ms, renewed_at_ms;
     uint64_t messages;  // That it holds, as far as is known.
 };
@@ -48,25 +49,13 @@ static bool renew_in_warren(struct migration *m, struct watched_queue *w)
     return exists;
 }
 
-// A cutover tries once for each expiry_watch, because a refusal takes seconds, and may lift the vhost's
-// limit.
-static struct amqp10_wire *connect_unless_refused(struct migration *m, json_t *queue)
-{
-    if (m->is_renewal_refused) {
-        return nullptr;
-    }
-    struct amqp10_wire *wire = amqp10_connect_for_renewals(m, text_at(queue, "vhost"));
-    m->is_renewal_refused = m->address.held && wire->failure[0];
-    return wire;
-}
-
 // Starts a consumer and cancels it. Returns false for a failure.
 static bool visit_in_amqp10(struct migration *m, json_t *queue)
 {
-    struct amqp10_wire *wire = connect_unless_refused(m, queue);
-    if (!wire) {
+    if (m->is_renewal_refused) {  // Each refusal takes seconds, and would lift the vhost's limit.
         return false;
     }
+    struct amqp10_wire *wire = amqp10_connect_for_renewals(m, text_at(queue, "vhost"));
     amqp10_wire_attach_receiver(wire, text_at(queue, "name"));
     amqp10_wire_detach(wire);
     const bool is_done = !wire->failure[0];
@@ -126,11 +115,11 @@ static void watch(struct migration *m, struct watched_queue w, int64_t period_ms
         json_incref(w.queue);
         w.period_ms = (uint64_t)period_ms;
         w.renewed_at_ms = client_now_ms();
-        known = memcpy(buf_extend(&m->watched, sizeof(w)), &w, sizeof(w));
-        renew(m, known);
+        w.is_new = true;
+        buf_bytes(&m->watched, &w, sizeof(w));
     } else if (known->is_gone) {  // The definitions may have brought it back.
         known->messages = 0;
-        renew(m, known);
+        known->is_new = true;
     }
 }
 
@@ -190,8 +179,8 @@ static void connect_in_advance(struct migration *m)
 {
     for (size_t i = 0; m->address.held && amqp10_is_stored_remotely(m) && i < watched_count(m); i++) {
         const struct watched_queue *w = first_watched(m) + i;
-        if (w->needs_consumer && !w->is_gone) {
-            connect_unless_refused(m, w->queue);
+        if (w->needs_consumer && (w->is_new || !w->is_gone)) {
+            m->is_renewal_refused = amqp10_connect_for_renewals(m, text_at(w->queue, "vhost"))->failure[0];
             return;
         }
     }
@@ -220,6 +209,13 @@ void expiry_watch(struct migration *m)
         }
     }
     connect_in_advance(m);
+    for (i = 0; i < watched_count(m); i++) {
+        struct watched_queue *w = first_watched(m) + i;
+        if (w->is_new) {
+            w->is_new = false;
+            renew(m, w);
+        }
+    }
     m->renew_at_ms = 0;
 }
 
@@ -267,6 +263,10 @@ void expiry_finish(struct migration *m)
     m->renew_at_ms = UINT64_MAX;
     for (size_t i = 0; i < watched_count(m); i++) {
         struct watched_queue *w = first_watched(m) + i;
+        if (m->is_renewal_refused && w->is_destination && w->needs_consumer && !w->is_gone) {
+            migration_report(m, "expiry", w->queue, "warning", PLAN_NO_COUNT,
+                             "it could not be renewed, so it may expire before its clients are back");
+        }
         // A quorum queue with most of its period left gets no consumer, which shortens a cutover's pause.
         w->needs_consumer &= client_now_ms() >= w->renewed_at_ms + w->period_ms / RENEWALS_PER_PERIOD;
         if (!w->is_gone && !m->is_cut_off) {
