@@ -368,8 +368,12 @@ static bool may_send_early(struct queue_server_consumer *c, const struct queue_u
 static bool waits_for_restart(const struct queue_server_consumer *c, const struct queue_unsettled *u, struct span payload)
 {
     const struct queue_replica *r = c->server->replica;
-    if (r->service->stop_step == QUEUE_RUNNING || u->acquired == 0 || c->fsm->is_no_ack || r->is_volatile ||
-        group_can_replicate(r->handle)) {
+    if (r->service->stop_step == QUEUE_RUNNING || u->acquired == 0 || c->fsm->is_no_ack || r->is_volatile) {
+        return false;
+    }
+    struct consensus_status status;
+    group_status(r->handle, &status);
+    if (config_voters(status.config) > 1) {
         return false;
     }
     struct queue_command_wire fixed;

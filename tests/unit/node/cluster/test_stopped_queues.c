@@ -570,10 +570,21 @@ START_TEST(a_stopping_node_does_not_deliver_the_jobs_that_it_takes_back)
     struct peer *other = peer_open_at(COPIES_NODE, DIALECT_AMQP09, 0);
     amqp09_put_consume(other, "jobs");
     peer_flush(other);
+    if (_i == 1) {  // During a move the queue runs on raft, although only one replica votes.
+        world_slow_disk(fixture.world, RESULTS_NODE, 3 * SIM_S, 10 * SIM_S);
+        json_t *move =
+            world_request("move_queue", "jobs", world_node_name(fixture.world, RESULTS_NODE), NULL);
+        world_command(fixture.world, WORKER_NODE, move, NULL, NULL);
+        wait_ms(500);
+    }
     world_slow_disk(fixture.world, WORKER_NODE, 300 * SIM_MS, 5 * SIM_S);
     stop(WORKER_NODE, 20);
     ck_assert(!peer_has_received(other, span_str("mmmm")));
-    AWAIT(figure(COPIES_NODE, "jobs", "messages_ready") == 1);
+    if (_i == 0) {
+        AWAIT(figure(COPIES_NODE, "jobs", "messages_ready") == 1);
+    } else {
+        AWAIT(peer_has_received(other, span_str("mmmm")));
+    }
     fixture_end();
 }
 END_TEST
@@ -668,7 +679,7 @@ int main(void)
     tcase_add_test(quick, a_result_that_has_waited_arrives_in_a_moving_queue_that_its_channel_has_read);
     tcase_add_test(quick, a_result_waits_although_its_acknowledgement_has_overtaken_it);
     tcase_add_test(quick, the_consumer_timeout_takes_the_jobs_of_a_waiting_worker_back);
-    tcase_add_test(quick, a_stopping_node_does_not_deliver_the_jobs_that_it_takes_back);
+    tcase_add_loop_test(quick, a_stopping_node_does_not_deliver_the_jobs_that_it_takes_back, 0, 2);
     tcase_add_loop_test(quick, a_job_that_a_drain_takes_back_goes_to_no_other_client_of_that_node, 0,
                         2 * DELAYS);
     tcase_add_test(quick, a_stomp_worker_gets_no_receipt_after_a_missing_copy);
