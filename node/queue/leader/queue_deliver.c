@@ -365,10 +365,11 @@ static bool may_send_early(struct queue_server_consumer *c, const struct queue_u
 
 // A queue that goes with this node's shutdown may not get the acknowledgement any more. A job that the shutdown
 // has taken back would then run a third time, so it waits for the next start if it will still be there.
+// A get is answered, since its channel would hold up the shutdown.
 static bool waits_for_restart(const struct queue_server_consumer *c, const struct queue_unsettled *u, struct span payload)
 {
     const struct queue_replica *r = c->server->replica;
-    if (r->service->stop_step == QUEUE_RUNNING || u->acquired == 0 || c->fsm->is_no_ack || r->is_volatile) {
+    if (r->service->stop_step == QUEUE_RUNNING || u->acquired == 0 || c->fsm->is_no_ack || c->fsm->id == 0 || r->is_volatile) {
         return false;
     }
     struct consensus_status status;

@@ -589,6 +589,23 @@ START_TEST(a_stopping_node_does_not_deliver_the_jobs_that_it_takes_back)
 }
 END_TEST
 
+// Its channel would wait for the answer, and so hold up the shutdown.
+START_TEST(a_stopping_node_answers_a_get_with_a_job_that_it_has_taken_back)
+{
+    begin(0);
+    open_holder();
+    struct peer *other = peer_open_at(COPIES_NODE, DIALECT_AMQP09, 0);
+    world_slow_disk(fixture.world, WORKER_NODE, 300 * SIM_MS, 5 * SIM_S);
+    ck_assert(world_inject(fixture.world, WORLD_RESTART, WORKER_NODE, 0, 20 * SIM_S));
+    wait_ms(50);
+    amqp_send_basic_get(&other->out, 1, &(struct amqp_basic_get){.queue = span_str("jobs")});
+    peer_flush(other);
+    AWAIT(!world_node_is_up(fixture.world, WORKER_NODE));
+    ck_assert(peer_has_received(other, span_str("mmmm")));
+    fixture_end();
+}
+END_TEST
+
 // A slow disk makes the node close the other consumers later than the first. Either they wait for the answer
 // to a request, or their thread has yet to hand the metadata store over.
 enum { BEHIND_A_REQUEST, BEHIND_A_HANDOVER, DELAYS };
@@ -680,6 +697,7 @@ int main(void)
     tcase_add_test(quick, a_result_waits_although_its_acknowledgement_has_overtaken_it);
     tcase_add_test(quick, the_consumer_timeout_takes_the_jobs_of_a_waiting_worker_back);
     tcase_add_loop_test(quick, a_stopping_node_does_not_deliver_the_jobs_that_it_takes_back, 0, 2);
+    tcase_add_test(quick, a_stopping_node_answers_a_get_with_a_job_that_it_has_taken_back);
     tcase_add_loop_test(quick, a_job_that_a_drain_takes_back_goes_to_no_other_client_of_that_node, 0,
                         2 * DELAYS);
     tcase_add_test(quick, a_stomp_worker_gets_no_receipt_after_a_missing_copy);
