@@ -117,7 +117,11 @@ static void watch(struct migration *m, struct watched_queue w, int64_t period_ms
         w.renewed_at_ms = client_now_ms();
         w.is_new = true;
         buf_bytes(&m->watched, &w, sizeof(w));
-    } else if (known->is_gone) {  // The definitions may have brought it back.
+        return;
+    }
+    // The listing from which it is known may have lacked a policy.
+    known->period_ms = min_u64(known->period_ms, (uint64_t)period_ms);
+    if (known->is_gone) {  // The definitions may have brought it back.
         known->messages = 0;
         known->is_new = true;
     }
