@@ -45,4 +45,5 @@ def test_both_ways_give_the_same_answer(api, target):
     if "disable_stats" in target:  # Any `columns` turns that off.
         assert not [key for row in direct for key in row if key.endswith(("_details", "message_stats"))]
         of_objects = [{key: whole[key] for key in row} for row, whole in zip(direct, of_objects, strict=True)]
-    assert direct == of_objects
+    # A vhost's byte rates change with each sample, which may fall before or after the second request.
+    assert of_objects in (direct, get(api, target))
